@@ -20,6 +20,7 @@ from tests.unit.overlay.doctor import overlay, swarmed
 from tests.unit.overlay.preflight.test_machines import HEALTHY_MACHINE
 from tests.unit.overlay.preflight.test_pairs import GOOD_UNDERLAY_PINGS, GOOD_VXLAN_PINGS, GOSSIP_PORTS
 
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.cli.report import text
 from overweave.cli.report.proof import matrix as matrix_text
 from overweave.cli.report.proof.html import render_proof_page
@@ -163,7 +164,7 @@ class LargeFleet:
             tree[f"{store_records.ENDPOINTS_PREFIX}{app.network}/{app.endpoint}/"] = json.dumps(
                 record
             ).encode()
-        return store_records.parse_records(tree)
+        return parse_records(tree)
 
     def proof(self):
         """The last host is cut off, the second is slow, and one pair before the last loses large packets."""

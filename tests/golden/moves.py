@@ -9,6 +9,7 @@ from __future__ import annotations
 import copy
 from dataclasses import dataclass, field, replace
 
+from overweave.backends.swarm.steps.nodes import ChangeRole
 from overweave.core.model import ANCHOR_LABEL, SPEC_LABEL
 from overweave.hosts.migrate.turn import MigrationState
 from overweave.remote.facts.docker.attachments import Attachment
@@ -27,7 +28,6 @@ from overweave.remote.facts.swarm.nodes import SwarmMembership
 from overweave.remote.facts.system.before import MIGRATION_FILE
 from overweave.remote.steps import (
     AwaitLeader,
-    ChangeRole,
     CreateNetwork,
     InitSwarm,
     InstallUnit,

@@ -40,11 +40,13 @@ from overweave.backends.cluster_store.steps.store_program import (
     StartService,
 )
 from overweave.backends.cluster_store.stores import common, consul, etcd
+from overweave.backends.swarm.steps.nodes import ChangeRole
 from overweave.backends.swarm.steps.swarm_network import (
     RESERVATION_SERVICE,
     AwaitGossip,
     EndReservation,
     ReserveAddresses,
+    ResizeIngress,
     SpreadNames,
 )
 from overweave.core.command import CommandResult, Secret
@@ -80,7 +82,6 @@ from overweave.remote.facts.system.identity import Identity
 from overweave.remote.gossip.islands import GossipView
 from overweave.remote.steps import (
     AwaitLeader,
-    ChangeRole,
     ClosePorts,
     ConnectTunnel,
     CreateNetwork,
@@ -104,7 +105,6 @@ from overweave.remote.steps import (
     RemoveTunnel,
     RemoveUnit,
     RemoveVolume,
-    ResizeIngress,
     RestartEngine,
     RouteOverlay,
     RunContainer,

@@ -38,7 +38,8 @@ _RESTORE_CONTAINER = """\
 docker container inspect {aside} > /dev/null 2>&1 || exit 0
 docker rm -fv {name} > /dev/null 2>&1
 docker rename {aside} {name} && docker update --restart always {name} > /dev/null || exit
-docker start {name} > /dev/null
+sh "${{0%/*}}/take-back" start {name}
+[ "$(docker container inspect --format '{{{{.State.Running}}}}' {name})" = true ]
 """
 UNIT_LINK = "/etc/systemd/system/multi-user.target.wants/overweave-take-back.service"
 ROLLBACK_ARGV = (f"{UNDO_FOLDER}/take-back", "now", UNIT, UNIT_LINK)

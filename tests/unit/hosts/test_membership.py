@@ -6,6 +6,7 @@ import pytest
 from tests.contract.swarms import NO_SWARM
 from tests.unit.sessions import OVERLAY_ID, FakeSessionFleet
 
+from overweave.backends.swarm.steps.nodes import ChangeRole
 from overweave.core.errors import EngineError, OverweaveError, Refused
 from overweave.core.model import Access, Host
 from overweave.hosts.membership import (
@@ -15,7 +16,7 @@ from overweave.hosts.membership import (
     remove_live_host,
 )
 from overweave.remote.facts.swarm.nodes import parse_membership
-from overweave.remote.steps import ChangeRole, LeaveNetwork, LeaveSwarm, Plan, RemoveNode
+from overweave.remote.steps import LeaveNetwork, LeaveSwarm, Plan, RemoveNode
 
 SWARM = {"backend": "swarm", "store": {}}
 APP = {

@@ -13,6 +13,7 @@ from tests.contract.gossip import GossipStream, Memberlist
 
 from overweave.agent.gossip.memberlist import GossipMember
 from overweave.backends.cluster_store.steps.consul_servers import FORGET_SECONDS, ForgetAgent
+from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft, DisconnectEndpoint
 from overweave.backends.cluster_store.steps.store_keys import KeyWrite, PutKeys
 from overweave.core.errors import (
     CommandFailed,
@@ -33,10 +34,8 @@ from overweave.remote.facts.system.before import PATH as RECORD_PATH
 from overweave.remote.facts.system.before import Before
 from overweave.remote.gossip.exchange import PORT, DepartedEndpoint, fetch_gossip_view
 from overweave.remote.steps import (
-    AnnounceLeft,
     AwaitLeader,
     CreateNetwork,
-    DisconnectEndpoint,
     HoldAddresses,
     JoinGossip,
     LeaveNetwork,

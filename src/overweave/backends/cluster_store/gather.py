@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import cast
 
+from overweave.backends.cluster_store.facts.records import extract_ids
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, StoreError
 from overweave.core.parallel import start_in_background
 from overweave.overlay.gather import gather_facts, poll_until_complete
@@ -182,8 +183,8 @@ def _gather_store(session: Session) -> StoreFacts | None:
     return StoreFacts(
         leader,
         frozenset(key.removeprefix(NODES_PREFIX) for key in keys if key.startswith(NODES_PREFIX)),
-        store_records.extract_ids(keys, store_records.NETWORKS_PREFIX, 1),
-        store_records.extract_ids(keys, store_records.ENDPOINTS_PREFIX, 2),
+        extract_ids(keys, store_records.NETWORKS_PREFIX, 1),
+        extract_ids(keys, store_records.ENDPOINTS_PREFIX, 2),
         admits=admits,
         members={member.name: member.address.rpartition(":")[0] for member in members},
     )

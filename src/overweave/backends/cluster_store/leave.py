@@ -29,7 +29,6 @@ from overweave.remote.facts.net.namespaces import belongs_to_overlay
 from overweave.remote.facts.store.records import NODES_PREFIX, EndpointRecord
 from overweave.remote.gossip.exchange import DepartedEndpoint
 from overweave.remote.steps import (
-    AnnounceLeft,
     LeaveNetwork,
     PassGate,
     Plan,
@@ -47,6 +46,7 @@ from .host_facts import StoreHost
 from .placement import mark_servers
 from .remaining import derive_remaining_fleet, exclude_engine, list_endpoints_at
 from .steps.consul_servers import ForgetAgent
+from .steps.endpoints import AnnounceLeft
 from .steps.store_keys import KeyWrite, PutKeys
 from .stores import consul
 from .teardown import plan_host_restore

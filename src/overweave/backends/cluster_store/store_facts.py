@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from dataclasses import replace
 
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.core.errors import StoreError
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import ENGINE_PORT
@@ -71,7 +72,7 @@ def _gather_consul_state(session: Session, facts: FleetFacts, answers: ConsulAns
             answers,
             peers=store_facts.fetch_raft_peers(store),
             leases=store_facts.fetch_sessions(store),
-            records=store_records.parse_records(store.tree(store_records.ROOT_PREFIX)),
+            records=parse_records(store.tree(store_records.ROOT_PREFIX)),
         )
         return summarize_consul(answers)
     return summarize_consul(replace(answers, leader=store.leader()))

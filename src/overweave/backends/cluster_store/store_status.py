@@ -8,9 +8,9 @@ from dataclasses import KW_ONLY, field, replace
 from datetime import datetime, timedelta
 
 from overweave.backends.cluster_store.backup.format import BackedUpNetwork, summarize_stored_networks
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.core.frozen import frozen
 from overweave.core.model import Store
-from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.store.records import NODES_PREFIX, Records
 
 from .certificates import RENEW_DAYS
@@ -199,7 +199,7 @@ def summarize_etcd(answers: EtcdAnswers) -> StoreState:
     engines = _list_engine_registrations(
         answers, {n: ("", "" if ttl is None else f"{ttl}s") for n, ttl in ttls.items()}
     )
-    records = store_records.parse_records(answers.keys.tree) if answers.keys else None
+    records = parse_records(answers.keys.tree) if answers.keys else None
     servers = tuple(
         _build_etcd_server_status(member, answer)
         for member, answer in sorted(answers.servers, key=lambda s: s[0].name)

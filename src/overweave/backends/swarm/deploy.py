@@ -35,21 +35,13 @@ from overweave.overlay.units import address_unit, boot_unit
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import Node, SwarmMembership
-from overweave.remote.steps import (
-    ChangeRole,
-    InitSwarm,
-    JoinSwarm,
-    Plan,
-    RemoveNode,
-    ResizeIngress,
-    Stage,
-    Step,
-)
+from overweave.remote.steps import InitSwarm, JoinSwarm, Plan, RemoveNode, Stage, Step
 
 from . import nodes as swarm_nodes
 from .endpoints import choose_control_addresses, find_manager_ports
 from .managers import add_manager_marks, list_active_managers
-from .steps.swarm_network import AwaitGossip, EndReservation, ReserveAddresses, SpreadNames
+from .steps.nodes import ChangeRole
+from .steps.swarm_network import AwaitGossip, EndReservation, ReserveAddresses, ResizeIngress, SpreadNames
 from .steps.swarm_secrets import ChangeAutolock
 
 FIRST_WITH_INGRESS = (17, 5)

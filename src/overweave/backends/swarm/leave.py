@@ -25,7 +25,6 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
 from overweave.remote.steps import (
-    ChangeRole,
     LeaveNetwork,
     LeaveSwarm,
     Plan,
@@ -39,6 +38,7 @@ from . import teardown as swarm_teardown
 from .ingress import plan_leftover_ingress_removal
 from .managers import ManagerSuccessor, choose_successor
 from .nodes import list_former_nodes
+from .steps.nodes import ChangeRole
 
 NO_LEADER = "the swarm has no leader, so no host can be removed from it"
 

@@ -20,11 +20,12 @@ from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.nodes import REACHABLE, READY, SwarmFacts
-from overweave.remote.steps import PassGate, Plan, Stage, TakeOverSwarm, make_plan
+from overweave.remote.steps import PassGate, Plan, Stage, make_plan
 
 from .deploy import plan_node_removal
 from .endpoints import find_manager_ports
 from .gather import gather_for_swarm
+from .steps.nodes import TakeOverSwarm
 
 
 @frozen

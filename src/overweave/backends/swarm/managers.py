@@ -14,9 +14,10 @@ from overweave.remote.facts.docker.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, Node, SwarmFacts
-from overweave.remote.steps import ChangeRole, Plan, Stage, abbreviate_names, make_plan
+from overweave.remote.steps import Plan, Stage, abbreviate_names, make_plan
 
 from .nodes import is_removed_node
+from .steps.nodes import ChangeRole
 from .steps.swarm_secrets import RenewUnlockKey, UnlockSwarm
 
 UNLOCK_REASON = "it was locked since its engine started"

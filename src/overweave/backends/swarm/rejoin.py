@@ -27,11 +27,9 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, SwarmMembership
 from overweave.remote.facts.system.before import REJOIN_FILE
 from overweave.remote.steps import (
-    ChangeRole,
     ConnectContainer,
     FinishBoot,
     JoinSwarm,
-    LabelNode,
     LeaveNetwork,
     LeaveSwarm,
     Plan,
@@ -51,6 +49,7 @@ from .managers import list_swarm_networks
 from .nodes import map_nodes_to_hosts
 from .preflight import swarm_nodes
 from .rejoin_record import EndpointConfigs, RejoinRecord
+from .steps.nodes import ChangeRole, LabelNode
 from .steps.swarm_network import ReadmitContainer
 from .strays import describe_clone, find_clones
 

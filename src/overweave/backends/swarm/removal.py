@@ -20,11 +20,12 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
-from overweave.remote.steps import ChangeRole, Plan, RemoveNode
+from overweave.remote.steps import Plan, RemoveNode
 
 from . import leave, lost_quorum, replace_address, teardown, user_contents
 from .managers import add_manager_marks, list_locked_managers, list_promoted_hosts
 from .nodes import list_foreign_nodes
+from .steps.nodes import ChangeRole
 from .user_contents import list_hosts_joined_by_deploy
 
 NODE_DOWN_SECONDS = 30.0

@@ -12,21 +12,13 @@ from overweave.overlay.planning.phases import make_plan_of
 from overweave.overlay.planning.planner import remove_images_and_records
 from overweave.overlay.units import address_unit, boot_unit
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import (
-    ChangeRole,
-    LeaveSwarm,
-    Plan,
-    RemoveNetwork,
-    RemoveNode,
-    Stage,
-    Step,
-    make_plan,
-)
+from overweave.remote.steps import LeaveSwarm, Plan, RemoveNetwork, RemoveNode, Stage, Step, make_plan
 
 from .deploy import plan_node_removal
 from .ingress import plan_leftover_ingress_removal
 from .managers import list_active_managers
 from .nodes import list_former_nodes, map_nodes_to_hosts
+from .steps.nodes import ChangeRole
 from .user_contents import find_staying_hosts, list_hosts_joined_by_deploy, list_preexisting_managers
 
 LEAVE_REASON = "the deployment made it join"

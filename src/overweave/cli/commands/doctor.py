@@ -10,6 +10,8 @@ from ipaddress import IPv4Address
 from rich.console import Group
 from rich.text import Text
 
+from overweave.backends.cluster_store.doctor.repair import group_lost_host_steps
+from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import CHANGING_NETWORK, CHECKING_NETWORK, Options, exit_unless
 from overweave.cli.execution.runner import TaskRun, start_run
@@ -23,11 +25,11 @@ from overweave.overlay import changes
 from overweave.overlay.doctor import examine
 from overweave.overlay.doctor.endpoints import RETURNING_HOST_HINT
 from overweave.overlay.doctor.fault import Checkup
-from overweave.overlay.doctor.plan import find_rejoining_host, group_lost_host_steps, list_unfixable_errors
+from overweave.overlay.doctor.plan import find_rejoining_host, list_unfixable_errors
 from overweave.overlay.doctor.repair import plan_next_repair
 from overweave.overlay.doctor.repair import repair as repair_faults
 from overweave.overlay.doctor.silent import add_silent_host_faults
-from overweave.remote.steps import DisconnectEndpoint, Plan, RejoinNetwork
+from overweave.remote.steps import Plan, RejoinNetwork
 from overweave.remote.steps.containers import RestartSidecar
 
 UNCONFIRMED_MESSAGE = "what needs a yes was not changed"

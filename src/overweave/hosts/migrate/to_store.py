@@ -8,6 +8,7 @@ from functools import cached_property
 
 from overweave.backends.cluster_store import drop_in
 from overweave.backends.swarm.nodes import list_foreign_nodes
+from overweave.backends.swarm.steps.nodes import ChangeRole
 from overweave.backends.swarm.user_contents import list_contents
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
@@ -18,7 +19,6 @@ from overweave.remote.facts.swarm.contents import ServiceSummary, SwarmContents
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 from overweave.remote.steps import (
     AwaitLeader,
-    ChangeRole,
     LeaveSwarm,
     PassGate,
     RemoveContainer,

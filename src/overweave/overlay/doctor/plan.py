@@ -14,16 +14,7 @@ from overweave.overlay.planning.gateway_bridge import prepend_bridge_creation
 from overweave.overlay.underlay.addresses import ENGINE_PORT
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.system.before import REJOIN_FILE
-from overweave.remote.steps import (
-    DisconnectEndpoint,
-    PassGate,
-    Plan,
-    RemoveFile,
-    RestartEngine,
-    Stage,
-    Step,
-    make_plan,
-)
+from overweave.remote.steps import PassGate, Plan, RemoveFile, RestartEngine, Stage, Step, make_plan
 from overweave.remote.steps.remedy import Phase
 
 from .fault import Checkup, Fault
@@ -31,15 +22,6 @@ from .fault import Checkup, Fault
 FOUNDATION_PHASES = (Phase.AGENTS, Phase.FIREWALL, Phase.TUNNELS)
 """Each gets a round of its own: until it is done, all else on a host looks broken, and may be sound."""
 RESTORING_PHASES = (Phase.IMAGES, Phase.NETWORKS, Phase.ANCHORS)
-
-
-def group_lost_host_steps(faults: Sequence[Fault]) -> dict[str, list[DisconnectEndpoint]]:
-    """Return the steps that remove the endpoints of vanished hosts, by host address. They are safe only if
-    that host never comes back."""
-    steps = (step for fault in faults for step in fault.remedies)
-    return group_by_key(
-        (step.gone, step) for step in steps if isinstance(step, DisconnectEndpoint) and step.asks
-    )
 
 
 def plan_repair(

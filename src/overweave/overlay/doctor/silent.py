@@ -10,7 +10,6 @@ from overweave.core.findings import Finding, Outage, error
 from overweave.core.not_asked import UnreachableHosts
 
 from .fault import Fault, fold_fault_effects
-from .plan import group_lost_host_steps
 
 LEADER_CHECK, BACKUPS_CHECK = "store.leader", "store.backups"
 UNLISTED_ENGINE_CHECKS = ("nodes.strangers", "endpoints.unseen")
@@ -51,7 +50,8 @@ def add_silent_host_faults(
     other_faults = [
         fault
         for fault in faults
-        if fault.finding.check not in UNLISTED_ENGINE_CHECKS and not group_lost_host_steps([fault])
+        if fault.finding.check not in UNLISTED_ENGINE_CHECKS
+        and not any(step.remedy.gone for step in fault.remedies)
     ]
     if missing.store and any(fault.finding.check == LEADER_CHECK for fault in other_faults):
         other_faults = [

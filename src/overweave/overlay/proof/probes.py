@@ -15,6 +15,7 @@ from overweave.core.names import make_container_name
 from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.protocols import EngineReader, Writer
 from overweave.remote.facts.base.parsing import normalize_ip, require_text, require_uint
+from overweave.remote.steps.containers import start_container
 from overweave.remote.steps.context import MIN_ATTEMPTS
 
 from .agents import ProbeEndpoint
@@ -88,7 +89,7 @@ def run_probe_containers(
             if "No such image" in e.message:
                 e.hint = "`fab deploy-overlay` brings the image"
             raise
-        engine.start_container(names[host])
+        start_container(engine, names[host], is_new=True)
 
     def start_or_replace_probe(host: str) -> None:
         """Start a host's probe, and try a new one if the swarm's network was not ready for it."""

@@ -12,7 +12,7 @@ from overweave.remote.facts.base.parsing import parse_properties
 from overweave.remote.facts.docker.containers import pick_primary_name
 from overweave.remote.facts.docker.engine import MANAGED_LABELS
 from overweave.remote.facts.installed import boot_unit
-from overweave.remote.steps.containers import ENDPOINT_EXISTS_ERROR, start_existing_container
+from overweave.remote.steps.containers import ENDPOINT_EXISTS_ERROR, start_container
 
 from .fleet_context import RunningContainer, StepContext
 
@@ -120,7 +120,7 @@ def _restore_container_state(
             return
         if not is_retry:
             context.progress(host, f"start container {previous.name}, which ran before")
-        start_existing_container(writer.engine, previous.name)
+        start_container(writer.engine, previous.name)
     if previous.paused and not state.get("Paused"):
         writer.do(change_script(_PAUSE_SCRIPT, previous.name))
 

@@ -21,33 +21,17 @@ from .containers import (
     StartContainers,
     StopContainers,
 )
-from .endpoints import (
-    ConnectContainer,
-    DisconnectEndpoint,
-    HoldAddresses,
-    LeaveNetwork,
-    ReconnectContainer,
-    RejoinNetwork,
-)
+from .endpoints import ConnectContainer, HoldAddresses, LeaveNetwork, ReconnectContainer, RejoinNetwork
 from .engine import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, matches_version
 from .files import RecordBefore, RemoveFile, WriteFile, WriteSecret
 from .forwarding import FdbRepair, RemoveVxlan, RepairFdb
-from .gossip import AnnounceLeft, JoinGossip, PassGate, ProvePairs
+from .gossip import JoinGossip, PassGate, ProvePairs
 from .mesh import ConnectTunnel, ReplaceTunnelKeys, RouteOverlay
 from .networks import CreateNetwork, RemoveNetwork
 from .packages import InstallPackages, RemovePackages
 from .plan import Plan, Stage, Step, make_plan
 from .store_waits import AwaitLeader
-from .swarm import (
-    ChangeRole,
-    InitSwarm,
-    JoinSwarm,
-    LabelNode,
-    LeaveSwarm,
-    RemoveNode,
-    ResizeIngress,
-    TakeOverSwarm,
-)
+from .swarm import InitSwarm, JoinSwarm, LeaveSwarm, RemoveNode
 from .tunnel import ClosePorts, InstallTunnel, RemoveTunnel
 from .units import InstallUnit, RemoveUnit, TuneLink
 

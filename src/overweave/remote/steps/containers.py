@@ -33,11 +33,11 @@ MISSING_PROGRAM_ERROR = "executable file not found"
 """A part of the engine's error if an image lacks the program that the container should run."""
 
 
-def start_existing_container(engine: Engine, name: str) -> None:
+def start_container(engine: Engine, name: str, *, is_new: bool = False) -> None:
     """Start a container, and restart it if Docker gave it an address on a swarm's overlay without asking the
-    swarm. That happens if an earlier start has timed out, so a new container does not need this."""
+    swarm. That happens if an earlier start has timed out, so not to a new container."""
     engine.start_container(name)
-    if find_networks_with_unassigned_address(engine, name):
+    if not is_new and find_networks_with_unassigned_address(engine, name):
         engine.restart_container(name)
 
 
@@ -81,7 +81,7 @@ class RunContainer(HostStep):
             try:
                 engine.create_container(self.name, self.spec)
                 created = True
-                engine.start_container(self.name)
+                start_container(engine, self.name, is_new=True)
             except EngineError as e:
                 if created or e.status == 500:
                     engine.remove_container(self.name)
@@ -125,7 +125,7 @@ class StartContainer(HostStep):
         return f"start container {self.name}"
 
     def run(self, context: StepContext) -> None:
-        context.outlast_election(lambda: start_existing_container(context.engine(self.host), self.name))
+        context.outlast_election(lambda: start_container(context.engine(self.host), self.name))
 
     def undo(self) -> UndoRecord:
         """Return the rollback script that stops the container again."""
@@ -206,7 +206,7 @@ class StartContainers(MoveStep):
 
         def start_with_retry(name: str) -> None:
             try:
-                context.retry(lambda: start_existing_container(engine, name), also=NOT_FOUND_ERRORS)
+                context.retry(lambda: start_container(engine, name), also=NOT_FOUND_ERRORS)
             except EngineError as e:
                 # A missing network has the same status as a missing container.
                 if e.status != 404 or call_ignoring_404(engine.container, name) is not None:

@@ -8,11 +8,10 @@ from dataclasses import field
 from ipaddress import IPv4Network
 from typing import Any
 
-from overweave.core.errors import EngineError, Interrupted, OverweaveError, Refused, StoreError
+from overweave.core.errors import EngineError, Interrupted, OverweaveError, StoreError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Engine, call_ignoring_404
 from overweave.remote.facts.store import address_mask
-from overweave.remote.facts.store.records import ENDPOINTS_PREFIX
 from overweave.remote.facts.swarm.migration import extract_endpoint_settings
 from overweave.remote.facts.swarm.unassigned_addresses import find_networks_with_unassigned_address
 from overweave.remote.undo import UndoRecord, render_if_exists
@@ -183,56 +182,6 @@ def _make_disconnect_record(network: str, container: str) -> UndoRecord:
     words = shlex.join(("docker", "network", "disconnect", "-f", network, container))
     # The container may not have been connected yet.
     return UndoRecord("engine", f"{words} > /dev/null 2>&1\ntrue\n")
-
-
-@frozen
-class DisconnectEndpoint(Repair):
-    """Remove the cluster store's record of a stale network endpoint, and release its address.
-
-    - ``host``: the host that sends the request. It must have no container with the endpoint's name.
-    - ``endpoint``, ``name``: the endpoint's ID and name.
-    - ``network``: the network's ID.
-    - ``gone``: the address of the endpoint's host if that host is presumed lost, because it could not be
-      asked and no other engine knows it; otherwise "". The user must confirm the loss.
-    """
-
-    endpoint: str
-    name: str
-    network: str
-    network_name: str
-    gone: str = ""
-
-    @property
-    def asks(self) -> str:
-        """The statement that the user must confirm if the endpoint's own host is gone, or ""."""
-        return f"the host at {self.gone} does not come back" if self.gone else ""
-
-    def __str__(self) -> str:
-        return f"disconnect {self.name} (endpoint {self.endpoint[:10]}) from network {self.network_name}"
-
-    @property
-    def remedy(self) -> Remedy:
-        return Remedy(Phase.ENDPOINTS, self.endpoint, gone=self.gone)
-
-    def run(self, context: StepContext) -> None:
-        """Disconnect the stale endpoint by name, if the cluster store still has it.
-
-        Raises `Refused` if that name matches the name or ID prefix of a container on this host, because
-        Docker would disconnect that container instead.
-        """
-        engine = context.engine(self.host)
-        if context.store.get(f"{ENDPOINTS_PREFIX}{self.network}/{self.endpoint}/") is None:
-            return
-        container = call_ignoring_404(engine.container, self.name)
-        if container is not None:
-            label = f"{str(container['Name']).lstrip('/')} ({str(container['Id'])[:12]})"
-            raise Refused(
-                f"endpoint {self.name} of network {self.network_name} can't be disconnected here: the engine "
-                f"takes that name for its container {label}",
-                hint=f"`docker network disconnect -f {self.network_name} {self.name}` on a host that has no "
-                "container of that name, and none whose id begins with it",
-            )
-        call_ignoring_404(engine.disconnect, self.network, self.name)
 
 
 @frozen

@@ -6,10 +6,8 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from overweave.core.frozen import frozen
-from overweave.remote.gossip.exchange import PORT, DepartedEndpoint, announce_departed_endpoints
 
-from .base import BaseStep, Removal, abbreviate_names
-from .context import StepContext
+from .base import BaseStep, abbreviate_names
 from .remedy import Phase, Remedy
 
 GOSSIP_SECONDS = 45.0
@@ -63,31 +61,6 @@ class PassGate(BaseStep):
         if self.prove:
             parts.append("pairs tested")
         return f"health gate of {', '.join(self.hosts)}: {', '.join(parts)}"
-
-
-@frozen
-class AnnounceLeft(Removal):
-    """Tell a host's Docker engine by gossip that a lost host's containers have left the overlay, since the
-    lost host can't announce that itself.
-
-    - ``address``: the gossip address of the engine to notify.
-    - ``gone``: the endpoints of the lost containers.
-    """
-
-    address: str
-    gone: tuple[DepartedEndpoint, ...] = field(repr=False)
-
-    def __str__(self) -> str:
-        who = abbreviate_names(left.address for left in self.gone)
-        return f"tell the engine that {who} at {self.gone[0].vtep} {'are' if self.gone[1:] else 'is'} gone"
-
-    @property
-    def remedy(self) -> Remedy:
-        return Remedy(Phase.ENTRIES, self, first=True)
-
-    def run(self, context: StepContext) -> None:
-        """Send the host's engine gossip "leave" events for the containers of an engine that is gone."""
-        announce_departed_endpoints(lambda: context.writers[self.host].stream(self.address, PORT), self.gone)
 
 
 @frozen

@@ -15,11 +15,12 @@ from overweave.backends.cluster_store import remaining
 from overweave.backends.cluster_store.facts.consul import ConsulMember, RaftPeer
 from overweave.backends.cluster_store.leave import HostTraces, StoreMembership
 from overweave.backends.cluster_store.steps.consul_servers import ForgetAgent
+from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft, DisconnectEndpoint
 from overweave.backends.cluster_store.steps.store_keys import PutKeys
 from overweave.core.model import SPEC_LABEL
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.store.records import NODES_PREFIX
-from overweave.remote.steps import AnnounceLeft, DisconnectEndpoint, Plan, RepairFdb, RestartEngine
+from overweave.remote.steps import Plan, RepairFdb, RestartEngine
 
 REMOVED_ADDRESS = vtep(3)
 NODE = f"{REMOVED_ADDRESS}:2376"

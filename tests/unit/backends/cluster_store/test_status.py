@@ -17,6 +17,7 @@ from overweave.backends.cluster_store.facts.consul import (
     RaftState,
 )
 from overweave.backends.cluster_store.facts.etcd_keys import KeyDump, StoredKey
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.backends.cluster_store.store_status import (
     ConsulAnswers,
     EtcdAnswers,
@@ -61,7 +62,7 @@ HEALTHY_CONSUL = ConsulAnswers(
         *(ConsulSession(f"s-{n}", f"10.0.0.{n[-1]}:2376", n, "10s") for n in NAMES),
         ConsulSession("s-lock", "", "host1", "15s"),
     ),
-    records=store_records.parse_records(TREE),
+    records=parse_records(TREE),
     engines={n: f"10.0.0.{n[-1]}:2376" for n in NAMES},
 )
 

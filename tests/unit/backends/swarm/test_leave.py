@@ -10,13 +10,14 @@ from tests.unit.overlay.doctor.overlay import make_attachment
 from tests.unit.overlay.doctor.swarmed import NETWORK, SwarmOverlay, make_swarm_attachment
 
 from overweave.backends.swarm.leave import is_node_still_ready, plan_dead_host_removal, plan_host_removal
+from overweave.backends.swarm.steps.nodes import ChangeRole
 from overweave.core.errors import Refused
 from overweave.core.model import SPEC_LABEL
 from overweave.remote.facts.base.absent import Absent
 from overweave.remote.facts.docker.engine import SWARM_TASK_LABEL
 from overweave.remote.facts.swarm.nodes import Node, SwarmFacts
 from overweave.remote.facts.system.before import Before
-from overweave.remote.steps import ChangeRole, LeaveNetwork, LeaveSwarm, Plan, RemoveNode
+from overweave.remote.steps import LeaveNetwork, LeaveSwarm, Plan, RemoveNode
 
 DEMOTION_REASON = (
     "the host leaves; no worker can take its place: "

@@ -9,11 +9,12 @@ import pytest
 from tests.unit.sessions import FakeSessionFleet
 
 from overweave.backends.swarm.lost_quorum import check_recovery_preconditions, make_recovery, wanted
+from overweave.backends.swarm.steps.nodes import TakeOverSwarm
 from overweave.core.command import CommandResult
 from overweave.core.errors import ConnectionProblem, EngineError, Refused, UsageError
 from overweave.overlay.gather import gather_facts
 from overweave.remote.facts.swarm.certificate import NodeCertificate
-from overweave.remote.steps import RestartEngine, TakeOverSwarm
+from overweave.remote.steps import RestartEngine
 
 SWARM = {"backend": "swarm", "store": {}}
 

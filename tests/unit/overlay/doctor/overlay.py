@@ -8,6 +8,7 @@ from ipaddress import IPv4Network
 
 from tests.golden.test_plans import make_deployed_site
 
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.overlay.doctor.checks import run_doctor_checks
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import HostLive, Live
@@ -135,7 +136,7 @@ class Overlay:
         answers = facts.store is not None and facts.store.leader
         gone = {f"docker/nodes/{b.address}:2376" for b in self.site.boxes.values() if not b.registered}
         kept = {key: value for key, value in self.tree.items() if key not in gone}
-        records = store_records.parse_records(kept) if answers else None
+        records = parse_records(kept) if answers else None
         return Live(facts, hosts, records, {n: its for n, its in self.chosen.items() if n in named})
 
     def faults(self):

@@ -30,11 +30,11 @@ from tests.unit.overlay.doctor.overlay import (
 
 from overweave.backends.cluster_store.doctor.records import MAX_VALUE_BYTES
 from overweave.backends.cluster_store.facts.backups import parse_backup_name
+from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
 from overweave.overlay.doctor.places import list_containers_to_inspect
 from overweave.remote.facts.net.namespaces import Namespace
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.steps import (
-    DisconnectEndpoint,
     FdbRepair,
     HoldAddresses,
     JoinGossip,

@@ -19,11 +19,12 @@ from tests.unit.overlay.doctor.overlay import (
 )
 from tests.unit.overlay.doctor.test_faults import NETWORK, add_duplicate_address, endpoint_key
 
+from overweave.backends.cluster_store.doctor.repair import group_lost_host_steps
 from overweave.backends.routed.steps.routed import RunRouted
 from overweave.core.findings import error
 from overweave.overlay.doctor.checks import run_doctor_checks
 from overweave.overlay.doctor.fault import Fault
-from overweave.overlay.doctor.plan import group_lost_host_steps, plan_repair, split_by_interruption
+from overweave.overlay.doctor.plan import plan_repair, split_by_interruption
 from overweave.remote.facts.net.namespaces import Namespace
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.steps import (

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
 from overweave.core.errors import ConnectionProblem
 from overweave.core.findings import error, warning
 from overweave.core.not_asked import UnreachableHosts
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.silent import add_silent_host_faults
-from overweave.remote.steps import DisconnectEndpoint
 
 HOST2_UNREACHABLE = UnreachableHosts(
     ("host1", "host2"), {"host2": ConnectionProblem("no answer", hint="is the host up?")}

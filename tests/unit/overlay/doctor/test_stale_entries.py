@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft
 from overweave.overlay.doctor.plan import plan_repair
 from overweave.remote.gossip.exchange import DepartedEndpoint
-from overweave.remote.steps import AnnounceLeft, RepairFdb
+from overweave.remote.steps import RepairFdb
 
 from .overlay import NETWORK, Overlay, address, mac, make_fdb_entry, make_neighbour, vtep
 

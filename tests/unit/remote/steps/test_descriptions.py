@@ -18,6 +18,7 @@ from overweave.backends.cluster_store.steps.consul_servers import (
     RemovePeer,
     RetireServer,
 )
+from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft, DisconnectEndpoint
 from overweave.backends.cluster_store.steps.etcd_servers import AddMember, MoveMember, RemoveMember
 from overweave.backends.cluster_store.steps.store_keys import GrantAccess, KeyWrite, PutKeys
 from overweave.backends.cluster_store.steps.store_program import (
@@ -27,6 +28,8 @@ from overweave.backends.cluster_store.steps.store_program import (
     StartService,
 )
 from overweave.backends.cluster_store.steps.store_restore import RestoreKeys, RestoreStore
+from overweave.backends.swarm.steps.nodes import ChangeRole, LabelNode, TakeOverSwarm
+from overweave.backends.swarm.steps.swarm_network import ResizeIngress
 from overweave.backends.swarm.steps.swarm_secrets import (
     ChangeAutolock,
     RenewCa,
@@ -42,14 +45,11 @@ from overweave.remote.facts.installed.tunnel_files import InterfaceConfig
 from overweave.remote.facts.system.before import Before
 from overweave.remote.gossip.exchange import DepartedEndpoint
 from overweave.remote.steps import (
-    AnnounceLeft,
     AwaitLeader,
-    ChangeRole,
     ClosePorts,
     ConnectContainer,
     ConnectTunnel,
     CreateNetwork,
-    DisconnectEndpoint,
     FdbRepair,
     FinishBoot,
     HoldAddresses,
@@ -59,7 +59,6 @@ from overweave.remote.steps import (
     InstallUnit,
     JoinGossip,
     JoinSwarm,
-    LabelNode,
     LeaveNetwork,
     LeaveSwarm,
     PassGate,
@@ -80,7 +79,6 @@ from overweave.remote.steps import (
     RemoveVxlan,
     RepairFdb,
     ReplaceTunnelKeys,
-    ResizeIngress,
     RestartEngine,
     RewireContainer,
     RouteOverlay,
@@ -90,7 +88,6 @@ from overweave.remote.steps import (
     StartContainers,
     Step,
     StopContainers,
-    TakeOverSwarm,
     UpgradeEngine,
     WriteFile,
     WriteSecret,

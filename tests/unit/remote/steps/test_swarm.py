@@ -6,6 +6,7 @@ import pytest
 from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, FakeStore
 from tests.contract.swarms import JOIN_TIMEOUT_ERROR
 
+from overweave.backends.swarm.steps.nodes import ChangeRole, TakeOverSwarm
 from overweave.backends.swarm.steps.swarm_secrets import (
     ChangeAutolock,
     RenewCa,
@@ -20,16 +21,7 @@ from overweave.core.parallel import CancelFlag
 from overweave.remote.apply.fleet_context import StepContext
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.swarm.nodes import fetch_membership, gather_nodes, parse_membership
-from overweave.remote.steps import (
-    ChangeRole,
-    InitSwarm,
-    JoinSwarm,
-    LeaveSwarm,
-    RemoveNode,
-    Stage,
-    TakeOverSwarm,
-    make_plan,
-)
+from overweave.remote.steps import InitSwarm, JoinSwarm, LeaveSwarm, RemoveNode, Stage, make_plan
 from overweave.remote.steps.election import ELECTION_SECONDS
 from overweave.remote.steps.swarm import LEAVE_SECONDS, SWARM_WAIT_SECONDS
 

@@ -20,6 +20,7 @@ from typing import Any
 
 from overweave.backends.cluster_store.facts import etcd_keys, snapshot
 from overweave.backends.cluster_store.facts.etcd_keys import KeyDump
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.backends.cluster_store.facts.snapshot import SNAPSHOT_READ_ERRORS
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
@@ -144,7 +145,7 @@ def build_etcd_backup(
     keys: KeyDump, *, made: datetime, made_by: str, etcd: str, hosts: Sequence[str]
 ) -> Backup:
     """Build a backup from the keys of an etcd. ``etcd`` is its version."""
-    records = store_records.parse_records(keys.tree)
+    records = parse_records(keys.tree)
     description = _build_metadata(
         records, keys.index, made=made, made_by=made_by, consul="", etcd=etcd, hosts=tuple(hosts)
     )
@@ -173,7 +174,7 @@ def build_backup_from_snapshot(snapshot_data: bytes, consul: str = "") -> Backup
     checked = snapshot.verify_snapshot(io.BytesIO(snapshot_data))
     contents = snapshot_contents.read_snapshot(snapshot_data, store_records.ROOT_PREFIX)
     description = build_snapshot_metadata(
-        store_records.parse_records(contents.keys),
+        parse_records(contents.keys),
         snapshot_data,
         made=datetime.fromtimestamp((checked.made or 0) / 1000, UTC),
         made_by="",

@@ -15,6 +15,7 @@ from overweave.backends.cluster_store.connection import (
 )
 from overweave.backends.cluster_store.facts import consul as store_facts
 from overweave.backends.cluster_store.facts import etcd as etcd_facts
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.core.errors import OverweaveError, Refused
 from overweave.core.waiting import wait_until
 from overweave.overlay import changes
@@ -54,9 +55,9 @@ def take_store_backup(session: Session) -> Backup:
     def try_consistent_backup() -> Backup | None:
         """Take a Consul snapshot with its metadata, or return None if the networks changed meanwhile."""
         # The description must list exactly the networks that are in the snapshot.
-        before = store_records.parse_records(store.tree(store_records.ROOT_PREFIX))
+        before = parse_records(store.tree(store_records.ROOT_PREFIX))
         snapshot = store.save()
-        after = store_records.parse_records(store.tree(store_records.ROOT_PREFIX))
+        after = parse_records(store.tree(store_records.ROOT_PREFIX))
         if before.networks != after.networks:
             return None
         description = build_snapshot_metadata(

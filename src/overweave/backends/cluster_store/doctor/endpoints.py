@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator
 
+from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
 from overweave.core.findings import error, note
 from overweave.overlay.doctor.endpoints import RETURNING_HOST_HINT, make_rejoin_step
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.store.records import EndpointRecord
-from overweave.remote.steps import DisconnectEndpoint, HoldAddresses
+from overweave.remote.steps import HoldAddresses
 
 STALE_GRACE_SECONDS = 10.0
 """For how many seconds an endpoint may look stale: it is in the store before its container's first process

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address
 
 from overweave.backends.cluster_store.facts.peer_table import parse_peer_table
+from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft
 from overweave.core.findings import Finding, error, note
 from overweave.overlay.doctor import forwarding
 from overweave.overlay.doctor.engines import plan_engine_restart
@@ -16,7 +17,7 @@ from overweave.remote.facts.net.namespaces import find_newest_namespace
 from overweave.remote.facts.store.records import NetworkRecord
 from overweave.remote.gossip.exchange import PORT, DepartedEndpoint
 from overweave.remote.gossip.islands import find_gossip_partitions, find_unseen_peers
-from overweave.remote.steps import AnnounceLeft, JoinGossip, Step
+from overweave.remote.steps import JoinGossip, Step
 
 SPLIT_IMPACT = "containers that start while it is split can't reach each other (moby#35807)"
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from overweave.backends.cluster_store.connection import make_store_client
 from overweave.backends.cluster_store.facts.cluster import ClusterFacts
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.core.findings import warning
 from overweave.overlay.doctor.endpoints import report_pool_usage
 from overweave.overlay.doctor.fault import Fault
@@ -21,9 +22,7 @@ def gather_store_records(session: Session, live: Live) -> Live:
     inspection of the containers whose endpoints look stale."""
     if live.facts.part(ClusterFacts).led_store is None:
         return live
-    live = replace(
-        live, records=store_records.parse_records(make_store_client(session).tree(store_records.ROOT_PREFIX))
-    )
+    live = replace(live, records=parse_records(make_store_client(session).tree(store_records.ROOT_PREFIX)))
     doubts = list_containers_to_inspect(live)
     inspected = session.each(
         doubts, lambda name: inspect_endpoint_ids(session.hosts[name], sorted(doubts[name]))

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
+from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
+from overweave.core.grouping import group_by_key
 from overweave.overlay.doctor.endpoints import plan_address_reservation
+from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import locate_containers
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
     AwaitLeader,
-    DisconnectEndpoint,
     HoldAddresses,
     Plan,
     RestartEngine,
@@ -51,3 +53,12 @@ def _plan_renewed_reservations(
     kept = sorted(key for key in freed & used if key[1])
     steps = (plan_address_reservation(live, network, (address,), why) for network, address in kept)
     return tuple(step for step in steps if step)
+
+
+def group_lost_host_steps(faults: Sequence[Fault]) -> dict[str, list[DisconnectEndpoint]]:
+    """Return the steps that remove the endpoints of vanished hosts, by host address. They are safe only if
+    that host never comes back."""
+    steps = (step for fault in faults for step in fault.remedies)
+    return group_by_key(
+        (step.gone, step) for step in steps if isinstance(step, DisconnectEndpoint) and step.asks
+    )

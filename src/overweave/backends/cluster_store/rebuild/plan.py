@@ -9,11 +9,11 @@ from ipaddress import IPv4Address, IPv4Network
 from overweave.backends.cluster_store.facts import record_keys as keys
 from overweave.backends.cluster_store.facts.local_overlays import LocalOverlayState, OverlayConnection
 from overweave.backends.cluster_store.facts.record_keys import RebuiltOverlay
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.backends.cluster_store.steps.store_keys import KeyWrite, PutKeys
 from overweave.core.errors import Refused
 from overweave.core.printable import to_safe_line
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.store.records import (
     EndpointRecord,
     encode_endpoint_count,
@@ -43,7 +43,7 @@ def plan_missing_records(
     only to update endpoint counts, or to add VNIs, subnets and addresses that are in use. An endpoint's
     key is removed only if its container has a new endpoint.
     """
-    inputs = RebuildInputs(facts, hosts, tree, store_records.parse_records(tree))
+    inputs = RebuildInputs(facts, hosts, tree, parse_records(tree))
     refused = check_all_engines_named(inputs)
     try:
         overlays = [reconstruct_overlay(inputs, id_) for id_ in inputs.networks]

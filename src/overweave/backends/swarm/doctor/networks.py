@@ -8,6 +8,7 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 
 from overweave.backends.swarm.ingress import INGRESS_REMOVAL_SECONDS, check_leftover_ingress, find_ingress_ids
+from overweave.backends.swarm.overlay_state import EngineOverlayState, gather_engine_overlay_state
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.overlay.doctor.endpoints import make_rejoin_step, report_pool_usage
@@ -22,7 +23,6 @@ from overweave.remote.facts.swarm import contents
 from overweave.remote.facts.swarm import records as swarm_records
 from overweave.remote.facts.swarm.contents import AssignedAddresses
 from overweave.remote.facts.swarm.nodes import ACTIVE
-from overweave.remote.facts.swarm.records import EngineOverlayState
 
 
 def gather_swarm_records(session: Session, live: Live) -> Live:
@@ -32,9 +32,7 @@ def gather_swarm_records(session: Session, live: Live) -> Live:
     def gather_host_records(name: str) -> EngineOverlayState:
         """Ask one host's engine for its overlay endpoints and gossip peers."""
         host = live.facts.hosts[name]
-        return swarm_records.gather_engine_overlay_state(
-            session.hosts[name].engine, host.engine, host.advertised
-        )
+        return gather_engine_overlay_state(session.hosts[name].engine, host.engine, host.advertised)
 
     running = [name for name, live_host in live.hosts.items() if live_host.attachments is not None]
     by_host = session.each(running, gather_host_records).all()

@@ -16,7 +16,9 @@ from overweave.remote.facts.swarm.nodes import Cluster, SwarmFacts
 from overweave.remote.steps.base import HostStep, SwarmChange, abbreviate_names, no_undo
 from overweave.remote.steps.context import StepContext
 from overweave.remote.steps.remedy import Phase, Remedy
-from overweave.remote.steps.swarm import SWARM_WAIT_SECONDS, try_gather_nodes, try_versioned_update
+from overweave.remote.steps.swarm import SWARM_WAIT_SECONDS
+
+from .nodes import try_gather_nodes, try_versioned_update
 
 RERUN_BOOT_UNIT_SCRIPT = """\
 if systemctl --quiet is-enabled "$1" 2> /dev/null; then systemctl --no-block restart "$1"; fi

@@ -22,13 +22,13 @@ from overweave.backends.cluster_store.backup.format import (
     unpack_backup,
 )
 from overweave.backends.cluster_store.facts.etcd_keys import KeyDump, StoredKey
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.core.errors import UsageError
-from overweave.remote.facts.store import records as store_records
 
 CREATED_AT = datetime(2026, 11, 22, 2, 25, 48, 776000, tzinfo=UTC)
 SNAPSHOT = make_consul_snapshot(b"state" * 1000)
 METADATA = build_snapshot_metadata(
-    store_records.parse_records(make_store_tree()),
+    parse_records(make_store_tree()),
     SNAPSHOT,
     made=CREATED_AT,
     made_by="0.1.0",

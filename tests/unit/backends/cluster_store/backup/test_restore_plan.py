@@ -32,6 +32,7 @@ from overweave.backends.cluster_store.backup.restore_plan import (
     plan_store_restore,
 )
 from overweave.backends.cluster_store.facts.etcd_keys import KeyDump, StoredKey
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.backends.cluster_store.steps.store_keys import GrantAccess
 from overweave.backends.cluster_store.steps.store_restore import RestoreKeys, RestoreStore
 from overweave.core.findings import Severity
@@ -45,7 +46,7 @@ SNAPSHOT = make_consul_snapshot()
 
 def make_metadata(**changes):
     metadata = build_snapshot_metadata(
-        store_records.parse_records(make_store_tree()),
+        parse_records(make_store_tree()),
         SNAPSHOT,
         made=CREATED_AT,
         made_by="0.1.0",

@@ -10,6 +10,7 @@ from tests.unit.remote.facts.lost import NETWORK, SEGMENT, VTEPS, load_captured_
 
 from overweave.backends.cluster_store.facts import record_keys as keys
 from overweave.backends.cluster_store.facts.record_keys import RebuiltOverlay
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.remote.facts.store import address_mask
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.store.records import (
@@ -63,13 +64,8 @@ def test_store_entries_rebuilt_from_host_state_match_those_that_real_docker_wrot
 
 
 def test_store_entries_rebuilt_from_host_state_parse_to_original_endpoints_and_networks():
-    assert {*store_records.parse_records(rebuild_keys()).endpoints} == {
-        *store_records.parse_records(load_captured_keys()).endpoints
-    }
-    assert (
-        store_records.parse_records(rebuild_keys()).networks
-        == store_records.parse_records(load_captured_keys()).networks
-    )
+    assert {*parse_records(rebuild_keys()).endpoints} == {*parse_records(load_captured_keys()).endpoints}
+    assert parse_records(rebuild_keys()).networks == parse_records(load_captured_keys()).networks
 
 
 def test_rebuilt_network_records_keep_mtu_and_options():

@@ -14,9 +14,9 @@ from overweave.agent.gossip.memberlist import GossipMember
 from overweave.backends.cluster_store.facts import record_keys as keys
 from overweave.backends.cluster_store.facts.local_overlays import LocalOverlayState
 from overweave.backends.cluster_store.facts.record_keys import RebuiltOverlay
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.backends.cluster_store.rebuild.plan import plan_missing_records
 from overweave.remote.facts.store import address_mask
-from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.store.records import (
     format_endpoint_count_key,
 )
@@ -99,9 +99,9 @@ def test_rebuild_of_empty_store_reserves_vni_and_ips_before_writing_the_network_
         keys.format_network_key(NETWORK),
     )
     assert plan.steps[-1].writes[0].key == keys.format_overlay_key(NETWORK)
-    records = store_records.parse_records(apply_writes(plan, {}))
-    assert {*records.endpoints} == {*store_records.parse_records(load_captured_keys()).endpoints}
-    assert records.networks == store_records.parse_records(load_captured_keys()).networks
+    records = parse_records(apply_writes(plan, {}))
+    assert {*records.endpoints} == {*parse_records(load_captured_keys()).endpoints}
+    assert records.networks == parse_records(load_captured_keys()).networks
     assert records.unreadable == ()
 
 

@@ -8,6 +8,7 @@ from ipaddress import IPv4Network
 import pytest
 from tests.unit.overlay.doctor.overlay import NETWORK, make_store_tree
 
+from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.remote.facts.store.records import (
     ENDPOINTS_PREFIX,
     NETWORKS_PREFIX,
@@ -15,7 +16,6 @@ from overweave.remote.facts.store.records import (
     SUBNETS_PREFIX,
     EndpointRecord,
     SubnetRecord,
-    parse_records,
 )
 
 

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from tests.golden.site import inventory_of
 from tests.golden.test_plans import make_deployed_site
 
+from overweave.backends.swarm.overlay_state import EngineOverlayState, gather_engine_overlay_state
 from overweave.core.errors import EngineError
 from overweave.core.model import VNIS_OPTION as VNIS
 from overweave.core.model import Fleet
@@ -20,7 +21,7 @@ from overweave.remote.facts.docker.engine import Engine, NetworkFact, parse_netw
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store.records import EndpointRecord, NetworkRecord, SubnetRecord
 from overweave.remote.facts.swarm.nodes import SwarmFacts
-from overweave.remote.facts.swarm.records import EngineOverlayState, gather_engine_overlay_state, records
+from overweave.remote.facts.swarm.records import records
 
 OVERLAY = NetworkFact(
     "kp3q", "overweave", "overlay", "swarm", ("10.211.0.0/16",), {VNIS: "4097"}, attachable=True
