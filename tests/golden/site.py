@@ -40,13 +40,12 @@ from overweave.backends.cluster_store.steps.store_program import (
     StartService,
 )
 from overweave.backends.cluster_store.stores import common, consul, etcd
-from overweave.backends.swarm.steps.nodes import ChangeRole
+from overweave.backends.swarm.steps.nodes import ChangeRole, ResizeIngress
 from overweave.backends.swarm.steps.swarm_network import (
     RESERVATION_SERVICE,
     AwaitGossip,
     EndReservation,
     ReserveAddresses,
-    ResizeIngress,
     SpreadNames,
 )
 from overweave.core.command import CommandResult, Secret

@@ -24,7 +24,7 @@ REASONS = {
         network.check_network_attributes network.check_replaced_network_unused swarm.check_network_name
         addresses.check_resolvers_outside_subnet addresses.check_subnet_size addresses._suggest_free_subnet
         addresses._check_peers_outside_subnet addresses._check_host_overlaps
-        checks.conditions checks.vnis""",
+        checks.list_needs checks._predict_vnis""",
     "It covers all networks but the main one, which preflight refuses.": """
         subnet_overlaps.check_overlay_overlaps""",
     "The main network's MTU limits that of the others.": """

@@ -155,7 +155,8 @@ FORMER_NETWORK = {
                 "docker rm -fv consul > /dev/null 2>&1\n"
                 "docker rename consul.before consul && docker update --restart always consul > /dev/null "
                 "|| exit\n"
-                "docker start consul > /dev/null\n",
+                'sh "${0%/*}/take-back" start consul\n'
+                "[ \"$(docker container inspect --format '{{.State.Running}}' consul)\" = true ]\n",
             ),
         ),
         (
@@ -199,7 +200,8 @@ FORMER_NETWORK = {
                 "docker container inspect c.before > /dev/null 2>&1 || exit 0\n"
                 "docker rm -fv c > /dev/null 2>&1\n"
                 "docker rename c.before c && docker update --restart always c > /dev/null || exit\n"
-                "docker start c > /dev/null\n",
+                'sh "${0%/*}/take-back" start c\n'
+                "[ \"$(docker container inspect --format '{{.State.Running}}' c)\" = true ]\n",
             ),
         ),
         (StartContainer("h", "w", "c"), UndoRecord("engine", "docker stop c > /dev/null\n")),

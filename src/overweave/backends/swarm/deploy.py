@@ -40,8 +40,8 @@ from overweave.remote.steps import InitSwarm, JoinSwarm, Plan, RemoveNode, Stage
 from . import nodes as swarm_nodes
 from .endpoints import choose_control_addresses, find_manager_ports
 from .managers import add_manager_marks, list_active_managers
-from .steps.nodes import ChangeRole
-from .steps.swarm_network import AwaitGossip, EndReservation, ReserveAddresses, ResizeIngress, SpreadNames
+from .steps.nodes import ChangeRole, ResizeIngress
+from .steps.swarm_network import AwaitGossip, EndReservation, ReserveAddresses, SpreadNames
 from .steps.swarm_secrets import ChangeAutolock
 
 FIRST_WITH_INGRESS = (17, 5)

@@ -6,7 +6,7 @@ import pytest
 from tests.contract.fakes import FakeClock
 
 from overweave.backends.swarm.backend import SWARM_SETTLE_SECONDS
-from overweave.overlay.driver.backend import SETTLE_SECONDS
+from overweave.overlay.interface.traits import SETTLE_SECONDS
 from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.matrix import Cause, Matrix, PairResult
 from overweave.overlay.proof.retry import prove_until_settled

@@ -28,8 +28,7 @@ from overweave.backends.cluster_store.steps.store_program import (
     StartService,
 )
 from overweave.backends.cluster_store.steps.store_restore import RestoreKeys, RestoreStore
-from overweave.backends.swarm.steps.nodes import ChangeRole, LabelNode, TakeOverSwarm
-from overweave.backends.swarm.steps.swarm_network import ResizeIngress
+from overweave.backends.swarm.steps.nodes import ChangeRole, LabelNode, ResizeIngress, TakeOverSwarm
 from overweave.backends.swarm.steps.swarm_secrets import (
     ChangeAutolock,
     RenewCa,

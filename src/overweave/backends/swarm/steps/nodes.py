@@ -1,4 +1,4 @@
-"""Steps that change the roles and labels of a swarm's nodes."""
+"""Steps that change a swarm through its managers: the roles and labels of nodes, and the ingress."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ from collections.abc import Callable, Mapping
 
 from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
-from overweave.core.model import MANAGER_PORT
+from overweave.core.model import MANAGER_PORT, MTU_OPTION
 from overweave.core.printable import to_safe_line
-from overweave.core.protocols import Engine
+from overweave.core.protocols import Engine, call_ignoring_404
 from overweave.remote.facts.swarm import nodes as swarm
+from overweave.remote.facts.swarm.records import INGRESS
 from overweave.remote.steps.base import (
     MoveStep,
     QuorumChange,
@@ -149,3 +150,38 @@ def try_versioned_update(update: Callable[[], object]) -> bool:
             raise
         return False
     return True
+
+
+@frozen
+class ResizeIngress(SwarmChange):
+    """Recreate the swarm's ingress network with the right MTU, because engines assume 1500 by default.
+
+    - ``host``: the only manager of a new swarm.
+    - ``mtu``: the MTU of the underlying network between the hosts.
+    """
+
+    mtu: int
+
+    def __str__(self) -> str:
+        return f"recreate the swarm's network for published ports, with MTU {self.mtu}"
+
+    def run(self, context: StepContext) -> None:
+        """Remove the swarm's ingress network, wait until it is gone, and create it again with the wanted
+        MTU."""
+        engine = context.engine(self.host)
+
+        def has_ingress() -> bool:
+            return any(network["Name"] == INGRESS for network in engine.networks())
+
+        # Both happen in the background.
+        context.wait(has_ingress, SWARM_WAIT_SECONDS, "ingress network")
+        context.retry(lambda: call_ignoring_404(engine.remove_network, INGRESS))
+        context.wait(lambda: not has_ingress(), SWARM_WAIT_SECONDS, "end of ingress network")
+        spec = {
+            "Name": INGRESS,
+            "Driver": "overlay",
+            "Ingress": True,
+            "IPAM": {"Driver": "default", "Config": []},
+            "Options": {MTU_OPTION: str(self.mtu)},
+        }
+        context.retry(lambda: engine.create_network(spec), also=("already present", "already exists"))

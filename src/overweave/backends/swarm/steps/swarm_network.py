@@ -7,7 +7,7 @@ from functools import partial
 
 from overweave.backends.swarm.overlay_state import fetch_gossiped_names, is_address_free
 from overweave.core.frozen import frozen
-from overweave.core.model import MTU_OPTION, PROBE_LABEL
+from overweave.core.model import PROBE_LABEL
 from overweave.core.protocols import EngineReader, call_ignoring_404
 from overweave.core.waiting import holds_within
 from overweave.remote.facts.base.parsing import get_nested
@@ -20,7 +20,6 @@ from overweave.remote.steps.base import (
 from overweave.remote.steps.containers import start_container
 from overweave.remote.steps.context import RETRY_SECONDS, StepContext
 from overweave.remote.steps.endpoints import ReconnectContainer
-from overweave.remote.steps.swarm import SWARM_WAIT_SECONDS
 from overweave.remote.undo import UndoRecord, render_undo_call
 
 RESERVATION_SERVICE = "overweave-reservation"
@@ -247,38 +246,3 @@ def _has_left_network(engine: EngineReader, network: str) -> bool:
     A worker forgets the network. A manager still shows the swarm's record, which has no peers.
     """
     return not (call_ignoring_404(engine.network, network) or {}).get("Peers")
-
-
-@frozen
-class ResizeIngress(SwarmChange):
-    """Recreate the swarm's ingress network with the right MTU, because engines assume 1500 by default.
-
-    - ``host``: the only manager of a new swarm.
-    - ``mtu``: the MTU of the underlying network between the hosts.
-    """
-
-    mtu: int
-
-    def __str__(self) -> str:
-        return f"recreate the swarm's network for published ports, with MTU {self.mtu}"
-
-    def run(self, context: StepContext) -> None:
-        """Remove the swarm's ingress network, wait until it is gone, and create it again with the wanted
-        MTU."""
-        engine = context.engine(self.host)
-
-        def has_ingress() -> bool:
-            return any(network["Name"] == INGRESS for network in engine.networks())
-
-        # Both happen in the background.
-        context.wait(has_ingress, SWARM_WAIT_SECONDS, "ingress network")
-        context.retry(lambda: call_ignoring_404(engine.remove_network, INGRESS))
-        context.wait(lambda: not has_ingress(), SWARM_WAIT_SECONDS, "end of ingress network")
-        spec = {
-            "Name": INGRESS,
-            "Driver": "overlay",
-            "Ingress": True,
-            "IPAM": {"Driver": "default", "Config": []},
-            "Options": {MTU_OPTION: str(self.mtu)},
-        }
-        context.retry(lambda: engine.create_network(spec), also=("already present", "already exists"))
