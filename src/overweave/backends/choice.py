@@ -73,6 +73,7 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
         "direct routes": fleet.routed.mode == "direct",
         "flannel's subnets": fleet.routed.mode == "flannel",
         "a policy": fleet.policy,
+        fleet.routed_feature: fleet.routed_feature,
         "BGP": fleet.bgp and fleet.bgp.routers,
     }
     if not existing and (

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 from .declared_networks import WantedNetwork
 from .frozen import frozen
+from .names import is_valid_swarm_name
 
 
 @frozen
@@ -20,6 +22,14 @@ class ComposeSource:
     project: str = ""
     env_files: tuple[Path, ...] = ()
     profiles: tuple[str, ...] = ()
+
+    @classmethod
+    def parse(cls, text: str) -> ComposeSource:
+        """Read a value of --compose: a file or folder, or FILE:OVERRIDE as in $COMPOSE_FILE."""
+        first, *overrides = (
+            Path(os.path.abspath(word)) for word in ([text] if os.path.exists(text) else text.split(":"))
+        )
+        return cls(first, tuple(overrides))
 
 
 @frozen
@@ -46,3 +56,16 @@ class ComposeProject:
     external: tuple[str, ...]
     groups: tuple[ServiceGroup, ...]
     notes: tuple[str, ...]
+
+    @property
+    def routed_feature(self) -> str:
+        """A setting of its networks that only the routed backend has, or ""."""
+        for network in self.networks:
+            features = {
+                "the IPv6": network.ipv6,
+                "the bridge options": any(".bridge." in key for key in network.options),
+                "the name": not is_valid_swarm_name(network.name),
+            }
+            if feature := next((name for name, is_used in features.items() if is_used), ""):
+                return f"{feature} that network {network.name} needs"
+        return ""

@@ -401,6 +401,7 @@ class Fleet:
     - ``bgp``: the BGP settings; None keeps what the hosts have.
     - ``skip_unreachable``: whether a change may leave out some of the network's hosts.
     - ``compose``: the inventory's Compose projects. Only tasks that create networks read their files.
+    - ``routed_feature``: what a Compose project of this run needs, and only the routed backend has.
     """
 
     hosts: tuple[Host, ...]
@@ -421,6 +422,7 @@ class Fleet:
     bgp_password: Secret | None = None
     skip_unreachable: bool = False
     compose: tuple[ComposeSource, ...] = ()
+    routed_feature: str = ""
 
     @property
     def in_swarm(self) -> bool:

@@ -7,6 +7,7 @@ YAML changes plain words: `1.10` becomes 1.1, `no` becomes false, and `12:30` be
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Any, NamedTuple
 
 import yaml
@@ -46,7 +47,12 @@ class NotYaml(BadInventory):
     """The text breaks YAML's grammar."""
 
 
-def compose_yaml(text: str) -> yaml.Node | None:
+class TooManyValues(BadInventory):
+    def __init__(self, noun: str) -> None:
+        super().__init__(f"has more than {VALUES_LIMIT} values, which no {noun} has")
+
+
+def compose_yaml(text: str, noun: str = "inventory") -> yaml.Node | None:
     """Parse the document into a tree of nodes, or return None if it is empty. Raises `NotYaml`, and
     `InventoryError` if it is too large."""
     if len(text) > SIZE_LIMIT:
@@ -56,6 +62,7 @@ def compose_yaml(text: str) -> yaml.Node | None:
         text = "\n".join(line if line.strip(" \t") else "" for line in text.split("\n"))
     loader = _TextOnlyLoader(text)
     try:
+        _refuse_too_many_values(text, noun)
         node: yaml.Node | None = loader.get_single_node()
     except yaml.MarkedYAMLError as e:
         if "maximum nesting" in str(e.problem):
@@ -68,6 +75,14 @@ def compose_yaml(text: str) -> yaml.Node | None:
     finally:
         loader.dispose()
     return node
+
+
+def _refuse_too_many_values(text: str, noun: str) -> None:
+    """Count the values of a very dense text before its tree is built, which takes 900 bytes for each."""
+    if sum(map(text.count, (",", ":", "- ", "-\n", "?"))) > VALUES_LIMIT // 2:
+        values = (event for event in yaml.parse(text, _Loader) if isinstance(event, yaml.NodeEvent))
+        if next(islice(values, VALUES_LIMIT, None), None):
+            raise TooManyValues(noun)
 
 
 def node_to_value(node: yaml.Node | None) -> Any:
@@ -105,6 +120,9 @@ class NodeConverter:
         self._read[id(node)] = value, self._count - count_before
         return value
 
+    def convert_key(self, node: yaml.ScalarNode) -> str:
+        return str(node.value)
+
     def _convert_collection(self, node: yaml.Node, depth: int) -> Any:
         """Convert a YAML sequence to a list, or a mapping to a dict. Applies ``<<`` merges, and refuses
         duplicate keys."""
@@ -124,7 +142,7 @@ class NodeConverter:
                 continue
             if key in mapping:
                 raise make_duplicate_key_error(key, f"line {_get_line_number(key_node)}: ")
-            mapping[key] = self.convert(value_node, depth)
+            mapping[self.convert_key(key_node)] = self.convert(value_node, depth)
         return inherited | mapping
 
     def _convert_merged_mapping(self, node: yaml.Node, depth: int) -> dict[str, Any]:
@@ -139,7 +157,7 @@ class NodeConverter:
         bombs."""
         self._count += count
         if self._count > VALUES_LIMIT:
-            raise BadInventory(f"has more than {VALUES_LIMIT} values, which no {self.noun} has")
+            raise TooManyValues(self.noun)
 
 
 def _convert_scalar(node: yaml.ScalarNode) -> str | None:

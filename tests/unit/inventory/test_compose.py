@@ -88,6 +88,13 @@ CASES = {
         },
         ["myshop_back"],
     ),
+    "unset variables in parts that are not in use": (
+        {
+            MAIN: "services: {a: {image: x}, b: {image: x, profiles: [p], network_mode: $U}}\n"
+            "networks: {unused: {name: n$U}}"
+        },
+        ["myshop_default"],
+    ),
     "no network of its own": ({MAIN: "services: {app: {image: x, network_mode: host}}"}, []),
     "another driver": ({MAIN: APP + "networks: {default: {driver: macvlan}}"}, []),
 }
@@ -157,8 +164,94 @@ def test_tied_services_are_grouped_and_follow_their_dependencies(tmp_path):
     ]
 
 
+def read_groups(folder, services, more=""):
+    text = f"x-a: &a {{image: x}}\nservices: {{{services.replace(': {', ': {<<: *a, ')}}}\n{more}"
+    return read_project(write_files(folder, {MAIN: text, "app.conf": "a", "app.db": ""}), ["a"]).groups
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_tied"),
+    [
+        ("/etc/letsencrypt:/c", "/etc/letsencrypt:/c:ro", True),
+        ("/etc/letsencrypt:/c:ro", "/etc/letsencrypt:/c:ro", False),
+        ("/var/run/docker.sock:/s", "/var/run/docker.sock:/s", False),
+        ("/:/host:ro", "./data:/d", False),
+        ("./data:/d", "./data/in:/d", True),
+        ("./data:/d", "./database:/d", False),
+        ("one:/d", "two:/d", True),
+        ("./app.conf:/c", "./app.conf:/c", False),
+        ("./app.db:/c", "./app.db:/c", True),
+        ("nas:/d", "nas:/d", False),
+    ],
+)
+def test_mounts_tie_services_only_if_they_share_data_of_one_host(tmp_path, first, second, is_tied):
+    volumes = "volumes: {one: {name: data}, two: {name: data}, nas: {driver_opts: {type: nfs}}}"
+    groups = read_groups(tmp_path, f"a: {{volumes: ['{first}']}}, b: {{volumes: ['{second}']}}", volumes)
+    assert len(groups) == (1 if is_tied else 2)
+
+
+def test_container_name_ties_its_service(tmp_path):
+    (group,) = read_groups(tmp_path, "a: {network_mode: 'container:gate'}, b: {container_name: gate}")
+    assert group.reasons == ("a uses the network namespace of b",)
+
+
+def test_cycle_of_groups_follows_what_it_depends_on(tmp_path):
+    shared = "volumes: ['./d:/d']"
+    services = (
+        f"a: {{depends_on: [b], {shared}}}, b: {{depends_on: [c]}}, c: {{depends_on: [db], {shared}}}, db: "
+        f"{{}}"
+    )
+    assert read_groups(tmp_path, services)[0].services == ("db",)
+
+
+def test_command_selects_the_same_project_in_a_clean_shell(tmp_path, monkeypatch):
+    files = {
+        MAIN: "services: {--build: {image: x}}",
+        "p.yml": "networks: {default: {name: $NET$N}}",
+        "e": "N=1",
+    }
+    shell = {
+        "COMPOSE_FILE": f"{MAIN}:p.yml",
+        "COMPOSE_PROFILES": "m",
+        "COMPOSE_ENV_FILES": "e",
+        "NET": "prod",
+    }
+    for name, value in shell.items():
+        monkeypatch.setenv(name, value)
+    project = read_project(write_files(tmp_path, files), ["a"])
+    assert project.groups[0].command.endswith(
+        f"-f {MAIN} -f p.yml --env-file e --profile m up -d --no-deps -- --build"
+    )
+    assert (project.networks[0].name, "$NET of your shell" in project.notes[0]) == ("prod1", True)
+
+
+def test_env_file_may_be_latin_1_and_can_be_disabled(tmp_path, monkeypatch):
+    source = write_files(tmp_path, {MAIN: APP, ".env": "# café\nCOMPOSE_PROJECT_NAME=b"}, "latin-1")
+    assert describe_networks(source) == ["b_default"]
+    monkeypatch.setenv("COMPOSE_DISABLE_ENV_FILE", "1")
+    assert describe_networks(source) == ["myshop_default"]
+
+
+def test_one_option_names_a_file_with_its_override(tmp_path, monkeypatch):
+    source = write_files(tmp_path, {MAIN: APP, "env/prod.yaml": ON_BACK + "networks: {back: }"})
+    monkeypatch.chdir(source.file.parent)
+    assert describe_networks(ComposeSource.parse(f"{MAIN}:env/prod.yaml")) == ["myshop_back"]
+
+
+@pytest.mark.parametrize(
+    "text", ["#" * (MAX_FILE_BYTES + 1), f"x-a: [{'1,' * 1_000_001}]"], ids=["bytes", "values"]
+)
+def test_limits_apply_before_compose_is_started(tmp_path, monkeypatch, text):
+    (tmp_path / "docker").write_text('#!/bin/sh\n: > "$0.ran"')
+    (tmp_path / "docker").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(ComposeError, match=r"larger than|more than"):
+        describe_networks(write_files(tmp_path, {MAIN: "include: [big.yml]", "big.yml": text}))
+    assert not (tmp_path / "docker.ran").exists()
+
+
 def test_secrets_need_not_be_set_and_are_not_kept(tmp_path):
-    text = "services: {app: {environment: {A: '${UNSET:?}', B: $KEY}, volumes: ['$DATA:/x']}}"
+    text = "services: {app: {image: x, environment: {A: '${UNSET:?}', B: $KEY}, volumes: ['$DATA:/x']}}"
     source = write_files(tmp_path, {MAIN: text, ".env": "KEY=hunter2\nOTHER=pa$word${"})
     assert "hunter2" not in repr(read_project(source, ["a"]))
 
@@ -179,6 +272,13 @@ def test_secrets_need_not_be_set_and_are_not_kept(tmp_path):
         ({MAIN: "services:\n\tapp: {}"}, "line 2, character 1: a tab"),
         ({MAIN: "name: $A\n" + APP, ".env": "A=xx\n" + "A=$A$A\n" * 99}, "more than 65536 characters"),
         ({MAIN: "#" * MAX_FILE_BYTES + APP}, "is larger than 4 MB"),
+        ({MAIN: "services: {a: {image: x, network: [back]}}"}, "line 1: the key `network` is unknown"),
+        ({MAIN: APP + "network: {}"}, "line 2: the key `network` is unknown"),
+        ({MAIN: "services: {a: {image: x, depends_on: [dbb]}}"}, "line 1: service a needs dbb"),
+        ({MAIN: "services: {a: {image: x, volumes: ['data:/d']}}"}, "`volumes:` does not define it"),
+        ({MAIN: "services: {a: {image: x, depends_on: [b]}, b: {image: x, links: [a]}}"}, "each other"),
+        ({MAIN: "services: {a: {networks: [default]}}"}, "service a has neither `image:` nor `build:`"),
+        ({MAIN: 'services: {a: {extends: "b\\necho forged"}}'}, "service b echo forged is missing"),
         ({MAIN: ""}, "has no active service"),
         ({"other": ""}, "can't be read: No such file"),
     ],
@@ -199,7 +299,7 @@ def test_two_files_of_one_project_are_refused(tmp_path):
 
 WORDS = st.sampled_from(
     "default name external ipam config subnet labels networks extends service file path volumes links "  # noqa: SIM905
-    "profiles depends_on type source driver a:b 10.0.0.0/31 ${".split()
+    "build context env_file secrets profiles depends_on type source driver a:b 10.0.0.0/31 ${".split()
 )
 VALUES = st.recursive(
     st.none() | WORDS, lambda inner: st.lists(inner) | st.dictionaries(WORDS, inner), max_leaves=6
@@ -209,6 +309,6 @@ VALUES = st.recursive(
 @settings(max_examples=200, suppress_health_check=list(HealthCheck))
 @given(service=st.dictionaries(WORDS, VALUES, max_size=2), network=st.dictionaries(WORDS, VALUES, max_size=1))
 def test_values_of_any_shape_are_read_or_refused(tmp_path, service, network):
-    text = json.dumps({"services": {"app": service}, "networks": {"default": network}})
+    text = json.dumps({"services": {"app": {"image": "x"} | service}, "networks": {"default": network}})
     with suppress(ComposeError):
         assert read_project(write_files(tmp_path, {MAIN: text}), ["a"]).name == "myshop"

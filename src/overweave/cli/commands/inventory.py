@@ -8,10 +8,13 @@ import re
 import sys
 from pathlib import Path
 
+from rich.console import Group
+
 from overweave.cli.execution import fleet, output_files
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.session import open_session, show_report
 from overweave.cli.report import given_inventory, terminal
+from overweave.core.compose import ComposeSource
 from overweave.core.errors import UsageError
 from overweave.core.files import write_atomically
 from overweave.core.render import read_bundled_script
@@ -81,23 +84,38 @@ def init(
 
 @cluster_task(
     section=Section.INVENTORY,
-    help={"json": "write the parsed inventory as JSON to this file; - for stdout"},
+    help={
+        "json": "write the parsed inventory as JSON to this file; - for stdout",
+        "compose": "also read this Compose file; repeat the option for more projects",
+    },
+    iterable=["compose"],
     read_only=True,
 )
-def show_inventory(c: FleetContext, inventory: str | None = None, json: str | None = None) -> None:
+def show_inventory(
+    c: FleetContext, inventory: str | None = None, json: str | None = None, compose: list[str] | None = None
+) -> None:
     """
     Show how an inventory is read, without contacting a host.
 
     Takes all that --inventory takes: Overweave's own, Ansible's, ssh's and Docker's, or a list of hosts. -H
-    chooses some of them. What the inventory does not say is left out.
+    chooses some of them. What the inventory does not say is left out. For each Compose project, it shows the
+    networks and the services that need the same host. With --compose, it needs no hosts.
 
     Example: fab show-inventory --inventory hosts.json
     """
     read = fleet.read_inventory(c.host_names, inventory, may_be_lab=not c.own_ssh_config)
-    chosen = read.choose(c.host_names)
-    show_report(
-        given_inventory.render_inventory(read, chosen), given_inventory.inventory_to_json(read, chosen), json
-    )
+    chosen = read.choose(c.host_names) if read.fleet or c.host_names or not compose else None
+    parts = [given_inventory.render_inventory(read, chosen)] if chosen else []
+    values = given_inventory.inventory_to_json(read, chosen) if chosen else {}
+    if sources := (*(chosen.compose if chosen else ()), *map(ComposeSource.parse, compose or ())):
+        from overweave.cli.report.networks.compose import projects_to_json, render_projects
+        from overweave.inventory.compose.read import read_projects
+
+        projects = read_projects(sources, chosen.names if chosen else ())
+        parts += render_projects(projects)
+        # Without the option, the JSON is an inventory itself.
+        values |= projects_to_json(projects if compose else ())
+    show_report(Group(*parts), values, json)
 
 
 @cluster_task(section=Section.INVENTORY, read_only=True)

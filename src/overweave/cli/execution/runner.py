@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from pathlib import Path
+from dataclasses import replace
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from rich.console import Group, RenderableType
@@ -64,13 +64,19 @@ class TaskRun:
     def read_projects(self, files: Iterable[str] | None) -> tuple[ComposeProject, ...]:
         """Read the inventory's Compose projects, and those of the ``files`` that --compose names."""
         files = [files] if isinstance(files, str) else files or ()
-        sources = (*self.session.fleet.compose, *(ComposeSource(Path(file)) for file in files))
+        sources = (*self.session.fleet.compose, *map(ComposeSource.parse, files))
         if not sources:
             return ()
         from overweave.inventory.compose.read import read_projects
 
         self.progress("", "reading the Compose files")
-        return read_projects(sources, self.session.fleet.names)
+        return self.note_projects(read_projects(sources, self.session.fleet.names))
+
+    def note_projects(self, projects: tuple[ComposeProject, ...]) -> tuple[ComposeProject, ...]:
+        """Let ``backend: auto`` know what the projects need, and return them."""
+        feature = next(filter(None, (project.routed_feature for project in projects)), "")
+        self.session.continue_with(replace(self.session.fleet, routed_feature=feature))
+        return projects
 
     def print_next_commands(self, projects: Iterable[ComposeProject]) -> None:
         """Print the commands that start the projects' services, unwrapped so that they can be pasted."""

@@ -2,44 +2,66 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from .normalize import (
     NETWORK_KEYS,
     PLACEMENT_KEYS,
+    REMOTE_PATH,
+    SHIPPING_KEYS,
+    index_settings,
     interpolate_values,
     merge_values,
-    normalize_network,
+    normalize_resource,
     normalize_service,
     require_list,
     require_mapping,
+    require_resolved,
 )
-from .text import INSTALL_HINT, ComposeError, Replacement, get_location, read_document
-from .variables import Variables, get_variable, read_variables
+from .text import INSTALL_HINT, ComposeError, LimitExceeded, Replacement, get_location, read_document
+from .variables import IS_COMPLETE, Variables, find_variable_names, get_variable, read_variables
 
 MAX_FILES, MAX_DEPTH = 1000, 50
 """How many files a project may load, and how deeply `include` and `extends` may nest."""
-REMOTE_PATH = re.compile(r"[a-z][a-z0-9+]*://|git@")
 
 
 def list_default_env_files(folder: Path) -> list[Path]:
     return [path for path in (folder / ".env",) if path.is_file()]
 
 
-class ProjectLoader:
-    """Merges the files of one project, with those that they include and extend."""
+@dataclass(frozen=True)
+class Definition:
+    """What one file says of a service, with the variables replaced.
 
-    def __init__(self) -> None:
-        self._documents: dict[Path, dict[str, Any]] = {}
+    ``variables`` are those from which its ``environment`` gets values.
+    """
+
+    body: dict[str, Any]
+    variables: frozenset[str]
+
+
+class ProjectLoader:
+    """Merges the files of one project, with those that they include and extend.
+
+    Afterwards, ``documents`` has all files that it read, and ``env_files`` those of included projects.
+    """
+
+    def __init__(self, sections: Sequence[str] = ("networks", "volumes", "secrets", "configs")) -> None:
+        self._sections = sections
+        self.documents: dict[Path, dict[str, Any]] = {}
+        self.env_files: list[Path] = []
         self._loaded_count = 0
 
     def resolve_project(
         self, files: Sequence[Path], name: str, variables: Variables, profiles: Sequence[str]
     ) -> dict[str, Any]:
-        """Return the project's name, networks and active services. Raises `ComposeError`."""
+        """Return the project's name and sections. ``services`` has the active ones, and ``inactive`` the
+        names of the others. Raises `ComposeError`."""
         name = name or get_variable(variables, "COMPOSE_PROJECT_NAME") or self._derive_name(files, variables)
         model = self._load_files(files, files[0].parent, {**variables, "COMPOSE_PROJECT_NAME": name}, 0)
         active = {
@@ -48,11 +70,18 @@ class ProjectLoader:
         }
         services = {}
         for key, service in model.get("services", {}).items():
+            require_resolved(service.get("profiles"))
             needed = set(map(str, require_list(service.get("profiles"), f"{files[0]}: {key}: profiles")))
             if not needed or "*" in active or needed & active:
                 has_choice = any(service.get(choice) for choice in ("networks", "network_mode", "provider"))
                 services[key] = service if has_choice else service | {"networks": {"default": None}}
-        return {"name": name, "services": services, "networks": {"default": {}} | model.get("networks", {})}
+        networks = {"default": {}} | model.get("networks", {})
+        for service in services.values():
+            require_resolved(
+                [*map(service.get, NETWORK_KEYS), *map(networks.get, service.get("networks") or ())]
+            )
+        inactive = [key for key in model.get("services", {}) if key not in services]
+        return model | {"name": name, "services": services, "inactive": inactive, "networks": networks}
 
     def _derive_name(self, files: Sequence[Path], variables: Variables) -> str:
         """Return the last `name:` of the files, or else the name of the first one's folder."""
@@ -61,17 +90,17 @@ class ProjectLoader:
         return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
 
     def _read(self, path: Path) -> dict[str, Any]:
-        if path not in self._documents:
-            self._documents[path] = read_document(path)
-        return self._documents[path]
+        if path not in self.documents:
+            self.documents[path] = read_document(path)
+        return self.documents[path]
 
     def _load_files(
         self, files: Sequence[Path], folder: Path, variables: Variables, depth: int
     ) -> dict[str, Any]:
-        """Merge the services and networks of files whose relative paths begin at ``folder``."""
+        """Merge the sections of files whose relative paths begin at ``folder``."""
         self._loaded_count += len(files)
         if depth > MAX_DEPTH or self._loaded_count > MAX_FILES:
-            raise ComposeError(f"{files[0]} includes itself, or the project has more than {MAX_FILES} files")
+            raise LimitExceeded(f"{files[0]} includes itself, or the project has more than {MAX_FILES} files")
         model: dict[str, Any] = {}
         for path in files:
             document = self._read(path)
@@ -83,8 +112,13 @@ class ProjectLoader:
                 name: self._load_service(path, name, folder, variables, 0)
                 for name in require_mapping(document.get("services"), f"{path}: services")
             }
-            networks = _normalize_networks(interpolate_values(document.get("networks"), variables), path)
-            model = merge_values(model, {"services": services, "networks": networks})
+            sections = {
+                key: _normalize_section(
+                    interpolate_values(document.get(key), variables, strict=False), f"{path}: {key}", folder
+                )
+                for key in self._sections
+            }
+            model = merge_values(model, {"services": services, **sections})
         return model
 
     def _load_included(self, entry: Any, folder: Path, variables: Variables, depth: int) -> dict[str, Any]:
@@ -94,6 +128,7 @@ class ProjectLoader:
             raise ComposeError(f"{folder}: an entry of `include:` has no `path:`")
         own_folder, *_ = *_resolve_paths(settings.get("project_directory"), folder), files[0].parent
         env_files = _resolve_paths(settings.get("env_file"), folder) or list_default_env_files(own_folder)
+        self.env_files += env_files
         return self._load_files(files, own_folder, read_variables(env_files, variables), depth + 1)
 
     def _load_service(self, path: Path, name: str, folder: Path, variables: Variables, depth: int) -> Any:
@@ -107,13 +142,17 @@ class ProjectLoader:
         if (written := services[name]) == Replacement(None):
             return written
         body = require_mapping(written.value if isinstance(written, Replacement) else written, what)
-        kept = {
-            key: interpolate_values(body[key], variables, strict=key in NETWORK_KEYS)
-            for key in (*NETWORK_KEYS, *PLACEMENT_KEYS)
-            if key in body
-        }
+        resolved = interpolate_values(body, variables, strict=IS_COMPLETE in variables)
+        kept = {key: resolved[key] for key in (*NETWORK_KEYS, *PLACEMENT_KEYS, *SHIPPING_KEYS) if key in body}
+        if (replicas := index_settings(resolved.get("deploy")).get("replicas")) is not None:
+            kept["scale"] = replicas
         service = normalize_service(kept, folder, what)
+        passed = (key for key, value in index_settings(body.get("environment")).items() if value is None)
+        service["definitions"] = [
+            Definition(resolved, frozenset((*passed, *find_variable_names(body.get("environment")))))
+        ]
         if extends := service.pop("extends", None):
+            require_resolved(extends)
             extends = {"service": extends} if isinstance(extends, str) else require_mapping(extends, what)
             for other in _resolve_paths(extends.get("file"), folder):
                 path, folder = other, other.parent
@@ -124,18 +163,20 @@ class ProjectLoader:
         return Replacement(service) if isinstance(written, Replacement) else service
 
 
-def _normalize_networks(section: Any, path: Path) -> Any:
-    """Normalise each network of a file's `networks:`, and keep the tags that replace earlier values."""
+def _normalize_section(section: Any, what: str, folder: Path) -> Any:
+    """Normalise each entry of a section such as `networks:`, and keep the tags that replace earlier
+    values."""
 
     def normalize_entry(entry: Any, what: str) -> Any:
         if isinstance(entry, Replacement):
             return Replacement(entry.value and normalize_entry(entry.value, what))
-        return normalize_network(require_mapping(entry, what), what)
+        return normalize_resource(require_mapping(entry, what), folder, what)
 
     if isinstance(section, Replacement):
-        return Replacement(_normalize_networks(section.value, path))
-    entries = require_mapping(section, f"{path}: networks").items()
-    return {key: normalize_entry(entry, f"{path}: network {key}") for key, entry in entries}
+        return Replacement(_normalize_section(section.value, what, folder))
+    return {
+        key: normalize_entry(entry, f"{what}: {key}") for key, entry in require_mapping(section, what).items()
+    }
 
 
 def _resolve_paths(value: Any, folder: Path) -> list[Path]:
@@ -146,4 +187,4 @@ def _resolve_paths(value: Any, folder: Path) -> list[Path]:
             raise ComposeError(
                 f"{get_location(text, folder)}: this file is on another machine", hint=INSTALL_HINT
             )
-    return [folder / str(text) for text in texts]
+    return [Path(os.path.normpath(folder / str(text))) for text in texts]

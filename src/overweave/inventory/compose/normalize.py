@@ -4,17 +4,34 @@ merges them as Compose does. Pure."""
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from .text import INSTALL_HINT, ComposeError, Replacement, get_location, locate_text
+from .text import INSTALL_HINT, ComposeError, Replacement, UnresolvedText, get_location, locate_text
 from .variables import Variables, interpolate
 
 NETWORK_KEYS = ("networks", "network_mode", "profiles", "extends", "provider")
 """The keys of a service that decide which networks exist."""
-PLACEMENT_KEYS = ("volumes", "volumes_from", "links", "pid", "ipc", "depends_on")
-"""The keys that only advice depends on. A variable that is not set stays in them as it is written."""
+PLACEMENT_KEYS = ("volumes", "volumes_from", "links", "pid", "ipc", "depends_on", "container_name")
+"""The keys that tie services to each other. A variable that is not set stays in them as it is written."""
+SHIPPING_KEYS = (
+    "image",
+    "build",
+    "platform",
+    "pull_policy",
+    "scale",
+    "env_file",
+    "label_file",
+    "secrets",
+    "configs",
+    "security_opt",
+)
+"""The keys that decide which images and files a host needs."""
+RELATIVE_MARK = "/./"
+"""Precedes the value of $PWD, so that a path which begins with it still counts as relative."""
+REMOTE_PATH = re.compile(r"[a-z][a-z0-9+-]*://|git@|service:")
 
 
 def interpolate_values(value: Any, variables: Variables, *, strict: bool = True) -> Any:
@@ -30,10 +47,50 @@ def interpolate_values(value: Any, variables: Variables, *, strict: bool = True)
     where = get_location(value, "")
     try:
         return locate_text(interpolate(value, variables, where), where)
-    except ComposeError:
+    except ComposeError as e:
         if strict:
             raise
-        return value
+        unresolved = UnresolvedText(value)
+        unresolved.where, unresolved.error = where, e
+        return unresolved
+
+
+def require_resolved(value: Any) -> None:
+    """Raise the error of the first text in a value whose variables could not be replaced."""
+    if isinstance(value, UnresolvedText):
+        raise value.error
+    for item in (
+        (*value, *value.values()) if isinstance(value, dict) else value if isinstance(value, list) else ()
+    ):
+        require_resolved(item)
+
+
+def resolve_path(written: object, folder: Path) -> Path | str:
+    """Return a relative path as a `Path` on this machine, and a host's own path or a URL as a text."""
+    text = str(written)
+    if REMOTE_PATH.match(text):
+        return text
+    if text.startswith(("/", "~")) and not text.startswith(RELATIVE_MARK):
+        return os.path.normpath(text).replace("//", "/")
+    return Path(os.path.normpath(folder / text))
+
+
+def is_true(value: object) -> bool:
+    return str(value).lower() in ("true", "yes", "y", "on")
+
+
+def index_settings(value: Any) -> dict[str, Any]:
+    """Return settings such as ``environment`` as a mapping. A name without a value has None."""
+    if isinstance(value, list):
+        entries = (str(entry).partition("=") for entry in value)
+        return {name: text if equals else None for name, equals, text in entries}
+    return (
+        index_settings(value.value)
+        if isinstance(value, Replacement)
+        else value
+        if isinstance(value, dict)
+        else {}
+    )
 
 
 def require_mapping(value: Any, what: str) -> dict[str, Any]:
@@ -51,7 +108,7 @@ def require_list(value: Any, what: str) -> list[Any]:
 
 
 def normalize_service(service: dict[str, Any], folder: Path, what: str) -> dict[str, Any]:
-    """Return a service whose ``networks``, ``depends_on`` and ``volumes`` are mappings."""
+    """Return a service whose lists are mappings, and whose paths are resolved."""
 
     def index_names(value: Any) -> dict[str, Any]:
         if isinstance(value, list):
@@ -62,18 +119,54 @@ def normalize_service(service: dict[str, Any], folder: Path, what: str) -> dict[
         mounts = (_parse_mount(mount, folder, what) for mount in require_list(value, what))
         return {str(mount.get("target")): mount for mount in mounts}
 
-    return _convert_keys(service, networks=index_names, depends_on=index_names, volumes=index_mounts)
+    def index_files(value: Any) -> dict[Path | str, Any]:
+        entries = [value] if isinstance(value, str) else require_list(value, what)
+        settings = (entry if isinstance(entry, dict) else {"path": entry} for entry in entries)
+        return {resolve_path(entry.get("path"), folder): entry for entry in settings}
+
+    def index_sources(value: Any) -> dict[str, None]:
+        return dict.fromkeys(
+            str(entry.get("source") if isinstance(entry, dict) else entry)
+            for entry in require_list(value, what)
+        )
+
+    def normalize_build(value: Any) -> dict[str, Any]:
+        build = {"context": value} if isinstance(value, str) else require_mapping(value, what)
+        converted = _convert_keys(
+            build,
+            context=lambda path: resolve_path(path or ".", folder),
+            args=index_settings,
+            secrets=index_sources,
+            additional_contexts=lambda paths: {
+                name: resolve_path(path, folder) for name, path in index_settings(paths).items()
+            },
+        )
+        return {} if value is None else converted | {"folder": folder}
+
+    return _convert_keys(
+        service,
+        networks=index_names,
+        depends_on=index_names,
+        volumes=index_mounts,
+        env_file=index_files,
+        label_file=index_files,
+        secrets=index_sources,
+        configs=index_sources,
+        build=normalize_build,
+    )
 
 
-def normalize_network(network: dict[str, Any], what: str) -> dict[str, Any]:
-    """Return a network whose ``labels`` are a mapping."""
+def normalize_resource(resource: dict[str, Any], folder: Path, what: str) -> dict[str, Any]:
+    """Return a network, volume, secret or config whose ``labels`` are a mapping, and whose path is
+    resolved."""
 
     def index_labels(value: Any) -> dict[str, Any]:
         if isinstance(value, list):
-            return dict(str(label).partition("=")[::2] for label in value)
+            pairs = ((label, *str(label).partition("=")[::2]) for label in value)
+            return {key: label if isinstance(label, UnresolvedText) else text for label, key, text in pairs}
         return require_mapping(value, what)
 
-    return _convert_keys(network, labels=index_labels)
+    return _convert_keys(resource, labels=index_labels, file=lambda path: path and resolve_path(path, folder))
 
 
 def _convert_keys(mapping: dict[str, Any], **converters: Callable[[Any], Any]) -> dict[str, Any]:
@@ -87,15 +180,21 @@ def _convert_keys(mapping: dict[str, Any], **converters: Callable[[Any], Any]) -
 
 
 def _parse_mount(mount: Any, folder: Path, what: str) -> dict[str, Any]:
-    """Return an entry of a service's ``volumes`` in the long syntax, with an absolute path for a folder."""
+    """Return an entry of a service's ``volumes`` in the long syntax."""
     if isinstance(mount, str):
         source, target, *options = mount.split(":") if ":" in mount else ("", mount)
         kind = "bind" if source.startswith((".", "/", "~", "$")) else "volume"
         is_read_only = "ro" in ",".join(options).split(",")
-        mount = {"type": kind, "source": source, "target": target, "read_only": is_read_only}
+        mount = {
+            "type": kind,
+            "source": source,
+            "target": target,
+            "read_only": is_read_only,
+            "options": options,
+        }
     parsed = {"source": "", "read_only": False} | require_mapping(mount, what)
     if parsed.get("type") == "bind":
-        parsed["source"] = os.path.normpath(folder / os.path.expanduser(str(parsed["source"])))
+        parsed["source"] = resolve_path(parsed["source"], folder)
     return parsed
 
 

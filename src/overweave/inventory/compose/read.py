@@ -6,19 +6,22 @@ import json
 import os
 import re
 import shlex
+import signal
 import subprocess
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from overweave.core.compose import ComposeProject, ComposeSource
+from overweave.core.wording import split_comma_list
 
 from .loader import ProjectLoader, list_default_env_files
 from .networks import NetworkReader
-from .normalize import normalize_service
+from .normalize import NETWORK_KEYS, index_settings, normalize_service
 from .placement import group_services
-from .text import ComposeError, read_project_file
-from .variables import UnsetVariable, Variables, get_variable, read_variables
+from .text import ComposeError, LimitExceeded, read_project_file
+from .validate import validate_project
+from .variables import UnsetVariable, Variables, find_variable_names, get_variable, read_variables
 
 DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 DEFAULT_OVERRIDES = tuple(
@@ -29,6 +32,17 @@ PROJECT_NAME = re.compile(r"[a-z0-9][a-z0-9_-]*")
 COMPOSE_SECONDS = 120
 
 
+class ProjectFiles(NamedTuple):
+    """What Compose reads for a project. ``options`` select the same in ``folder``, in a shell without
+    variables."""
+
+    folder: Path
+    files: list[Path]
+    env_files: list[Path]
+    profiles: list[str]
+    options: list[str]
+
+
 def read_projects(sources: Iterable[ComposeSource], hosts: Sequence[str]) -> tuple[ComposeProject, ...]:
     """Read the projects, whose networks are to be on these hosts. Raises `ComposeError`."""
     projects: dict[str, ComposeProject] = {}
@@ -37,28 +51,57 @@ def read_projects(sources: Iterable[ComposeSource], hosts: Sequence[str]) -> tup
         if projects.setdefault(project.name, project) != project:
             raise ComposeError(
                 f"{source.file}: another file is the project {project.name}, too",
-                hint="under `compose:` in the inventory, give it a `project:`, or list it in `overrides:`",
+                hint="name an override together with its base: --compose BASE:OVERRIDE. For a second "
+                "project, "
+                "give it a `project:` under `compose:` in the inventory",
             )
     return tuple(projects.values())
 
 
-def read_project(source: ComposeSource, hosts: Sequence[str]) -> ComposeProject:
-    """Read one project as `docker compose up` in its folder would. Raises `ComposeError`."""
+def find_project_files(source: ComposeSource) -> ProjectFiles:
+    """Choose the files and profiles that `docker compose up` would take in the project's folder."""
     first = Path(os.path.abspath(source.file))
     folder = first if first.is_dir() else first.parent
-    variables = read_variables(source.env_files or list_default_env_files(folder), os.environ)
-    defaults = _find_default_files(folder, variables)
-    files = [*(defaults[:1] if first == folder else [first]), *source.overrides]
-    if first == folder and not defaults:
-        raise ComposeError(f"{folder} has no {DEFAULT_FILES[0]}", hint="name the Compose file itself")
-    files = defaults if files == defaults[:1] else files
-    options = [
-        *(("-f", os.path.relpath(path, folder)) for path in files if files != defaults),
-        *(("--env-file", os.path.relpath(path, folder)) for path in source.env_files),
-        *(("--profile", profile) for profile in source.profiles),
+    usual_env_files = list_default_env_files(folder)
+    env_files = list(source.env_files) or [
+        folder / name for name in split_comma_list(os.environ.get("COMPOSE_ENV_FILES", ""))
     ]
-    words = [word for option in options for word in option]
-    model = _resolve_model(source, files, variables, folder, words)
+    is_disabled = os.environ.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in ("1", "t", "true")
+    env_files = env_files or ([] if is_disabled else usual_env_files)
+    variables = read_variables(env_files, os.environ)
+    defaults = _find_default_files(folder, variables)
+    if first == folder and not defaults:
+        raise ComposeError(f"{folder} has no {DEFAULT_FILES[0]}", hint="name the Compose file with --compose")
+    files = [*(defaults[:1] if first == folder else [first]), *source.overrides]
+    files = defaults if files == defaults[:1] else files
+    if env_files == usual_env_files and files[0].parent != folder and not is_disabled:
+        env_files = [*list_default_env_files(files[0].parent), *env_files]
+    profiles = list(source.profiles) or split_comma_list(get_variable(variables, "COMPOSE_PROFILES") or "")
+    env_words = [os.path.relpath(path, folder) for path in env_files] or [os.devnull]
+    options = [
+        *(
+            ("-f", os.path.relpath(path, folder))
+            for path in files
+            if files != defaults or "COMPOSE_FILE" in os.environ
+        ),
+        *(("--env-file", word) for word in env_words if env_files != usual_env_files),
+        *(("--profile", profile) for profile in profiles),
+    ]
+    for _, word in options:
+        if not word.isprintable():
+            raise ComposeError(f"the name {word!r} has a control character", hint="rename it")
+    return ProjectFiles(folder, files, env_files, profiles, [word for option in options for word in option])
+
+
+def read_project(source: ComposeSource, hosts: Sequence[str]) -> ComposeProject:
+    """Read one project as `docker compose up` in its folder would. Raises `ComposeError`."""
+    found, loader = find_project_files(source), ProjectLoader()
+    files, model = found.files, _resolve_model(loader, found, source.project)
+    notes = [
+        f"its networks depend on ${name} of your shell, which Compose needs on the hosts, too"
+        for name in _list_network_variables(loader)
+        if name in os.environ
+    ]
     if not PROJECT_NAME.fullmatch(name := model["name"]):
         hint = "give it a `name:` of lower-case letters, digits, '-' and '_'"
         raise ComposeError(f"{files[0]}: the project has no valid name", hint=hint)
@@ -68,9 +111,9 @@ def read_project(source: ComposeSource, hosts: Sequence[str]) -> ComposeProject:
     reader = NetworkReader(model, files[0], tuple(hosts))
     networks = reader.read_networks()
     # The project's folder may have another name on the hosts.
-    command = shlex.join(("docker", "compose", "-p", name, *words, "up", "-d", "--no-deps"))
-    groups = group_services(model["services"], command)
-    return ComposeProject(name, networks, tuple(reader.external), groups, tuple(reader.notes))
+    command = shlex.join(("docker", "compose", "-p", name, *found.options, "up", "-d", "--no-deps"))
+    groups = group_services(model, command)
+    return ComposeProject(name, networks, tuple(reader.external), groups, (*reader.notes, *notes))
 
 
 def _find_default_files(folder: Path, variables: Variables) -> list[Path]:
@@ -85,41 +128,68 @@ def _find_default_files(folder: Path, variables: Variables) -> list[Path]:
     return main and main + override
 
 
-def _resolve_model(
-    source: ComposeSource, files: Sequence[Path], variables: Variables, folder: Path, options: Sequence[str]
-) -> dict[str, Any]:
+def _list_network_variables(loader: ProjectLoader) -> list[str]:
+    """Return the variables on which the project's networks depend."""
+    documents = loader.documents.values()
+    services = (
+        index_settings(body)
+        for document in documents
+        for body in index_settings(document.get("services")).values()
+    )
+    parts = [
+        *(document.get("networks") for document in documents),
+        *(service.get(key) for service in services for key in NETWORK_KEYS),
+    ]
+    return sorted(find_variable_names(parts) - {"COMPOSE_PROJECT_NAME"})
+
+
+def _resolve_model(loader: ProjectLoader, found: ProjectFiles, name: str) -> dict[str, Any]:
     """Return the project as Compose resolves it, or else as our own loader does.
 
     Compose also fails for what only the hosts need, such as a password. Its messages may quote secrets, so
     they are never shown. It takes a variable that is not set for empty, and our loader refuses that guess.
     """
-    for path in files:
+    for path in found.files:
         read_project_file(path)
-    by_compose = _run_compose_config(folder, [*options, *(("-p", source.project) if source.project else ())])
+    options = [*found.options, *(("-p", name) if name else ())]
+    variables = read_variables(found.env_files, os.environ | {"PWD": str(found.folder)})
     try:
-        own = ProjectLoader().resolve_project(files, source.project, variables, source.profiles)
-    except ComposeError as e:
-        if by_compose is None or isinstance(e, UnsetVariable):
-            raise
-        return by_compose
-    return by_compose or own
+        own = loader.resolve_project(found.files, name, variables, found.profiles)
+        validate_project(own, (loader.documents[path] for path in found.files))
+    except (UnsetVariable, LimitExceeded):
+        raise
+    except ComposeError:
+        if by_compose := _run_compose_config(found.folder, options):
+            return by_compose
+        raise
+    return _run_compose_config(found.folder, options) or own
 
 
 def _run_compose_config(folder: Path, options: Sequence[str]) -> dict[str, Any] | None:
     """Return the project by `docker compose config`, or None if that is not installed or fails."""
     try:
-        output = subprocess.run(
+        with subprocess.Popen(
             ("docker", "compose", *options, "config", "--format", "json"),
             cwd=folder,
             env=os.environ | {"PWD": str(folder)},
             stdin=subprocess.DEVNULL,
-            capture_output=True,
-            check=True,
-            timeout=COMPOSE_SECONDS,
-        ).stdout
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            process_group=0,
+        ) as process:
+            try:
+                output = process.communicate(timeout=COMPOSE_SECONDS)[0]
+            except BaseException:
+                # Compose is a child of `docker`, and would outlive it.
+                os.killpg(process.pid, signal.SIGKILL)
+                raise
         # It writes a dollar sign as a Compose file would.
         model = json.loads(output.replace(b"$$", b"$"))
         services = {key: normalize_service(body, folder, key) for key, body in model["services"].items()}
-        return {"name": model["name"], "services": services, "networks": model.get("networks") or {}}
+        return {
+            "name": model["name"],
+            "services": services,
+            **{key: model.get(key) or {} for key in ("networks", "volumes")},
+        }
     except (OSError, subprocess.SubprocessError, ValueError, LookupError):
         return None

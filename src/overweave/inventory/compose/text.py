@@ -8,8 +8,9 @@ from typing import Any, NamedTuple
 import yaml
 
 from overweave.core.errors import InventoryError, UsageError
+from overweave.core.printable import to_safe_line
 from overweave.inventory.decode import decode_text
-from overweave.inventory.yaml_text import TAG_BY_NODE_TYPE, NodeConverter, compose_yaml
+from overweave.inventory.yaml_text import TAG_BY_NODE_TYPE, NodeConverter, TooManyValues, compose_yaml
 
 MAX_FILE_BYTES = 4 << 20
 INSTALL_HINT = "install Docker Compose on this machine, and Overweave lets it read the project"
@@ -33,6 +34,20 @@ class ComposeError(UsageError):
 
     usual_hint = "correct the file; `docker compose config` checks it"
 
+    def __init__(self, message: str, *, hint: str = "") -> None:
+        # Names and paths may have line breaks.
+        super().__init__(to_safe_line(message, 1000), hint=hint)
+
+
+class LimitExceeded(ComposeError):
+    """A project is too large to be read, also by Compose."""
+
+
+class UnresolvedText(LocatedText):
+    """A text whose variables could not be replaced. The ``error`` counts only if the text is in use."""
+
+    error: ComposeError
+
 
 def locate_text(text: str, where: str) -> LocatedText:
     located = LocatedText(text)
@@ -45,25 +60,28 @@ def get_location(value: object, default: object) -> str:
     return value.where if isinstance(value, LocatedText) else str(default)
 
 
-def read_project_file(path: Path) -> str:
-    """Return the text of a Compose file or an env file. Raises `ComposeError`."""
+def read_project_file(path: Path, *, any_bytes: bool = False) -> str:
+    """Return the text of a Compose file or an env file. Compose takes ``any_bytes`` in the latter.
+    Raises `ComposeError`."""
     try:
         with path.open("rb") as file:
             data = file.read(MAX_FILE_BYTES + 1)
         if len(data) > MAX_FILE_BYTES:
-            raise ComposeError(f"{path} is larger than {MAX_FILE_BYTES >> 20} MB", hint="split the project")
+            raise LimitExceeded(f"{path} is larger than {MAX_FILE_BYTES >> 20} MB", hint="split the project")
         return decode_text(data)
     except OSError as e:
         hint = "the project's files must be on this machine, too"
         raise ComposeError(f"{path} can't be read: {e.strerror}", hint=hint) from e
     except InventoryError as e:
+        if any_bytes and b"\0" not in data:
+            return data.decode("utf-8-sig", "surrogateescape").replace("\r\n", "\n")
         raise _adapt_error(path, e) from e
 
 
 def read_document(path: Path) -> dict[str, Any]:
     """Parse a Compose file, without interpolation. Raises `ComposeError`."""
     try:
-        node = compose_yaml(read_project_file(path))
+        node = compose_yaml(read_project_file(path), _LocatingConverter.noun)
         document = _LocatingConverter(path).convert(node, 0) if node else {}
     except InventoryError as e:
         raise _adapt_error(path, e) from e
@@ -74,6 +92,8 @@ def read_document(path: Path) -> dict[str, Any]:
 
 def _adapt_error(path: Path, error: InventoryError) -> ComposeError:
     """Turn an error of the inventory's YAML reader into one about a Compose file."""
+    if isinstance(error, TooManyValues):
+        return LimitExceeded(f"{path}: {error.message}", hint="split the project")
     if "another document" in error.message:
         line = error.message.partition(":")[0]
         return ComposeError(f"{path}, {line}: the file has several documents", hint=INSTALL_HINT)
@@ -101,4 +121,7 @@ class _LocatingConverter(NodeConverter):
             return value
         if value is None or (value in NULL_WORDS and not node.style):
             return None
-        return locate_text(value, f"{self._path}, line {node.start_mark.line + 1}")
+        return self.convert_key(node)
+
+    def convert_key(self, node: yaml.ScalarNode) -> str:
+        return locate_text(node.value, f"{self._path}, line {node.start_mark.line + 1}")

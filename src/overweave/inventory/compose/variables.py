@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from .text import ComposeError, read_project_file
@@ -11,6 +11,9 @@ from .text import ComposeError, read_project_file
 Variables = Mapping[str, str | ComposeError]
 """A variable that could not be resolved holds its error, which counts only if a network needs the value."""
 
+IS_COMPLETE = ""
+"""With this key, the variables are all that Compose will get. Any other one is then empty, and not
+unknown."""
 MAX_VALUE_LENGTH, MAX_NESTING = 1 << 16, 50
 TOKEN = re.compile(
     r"\$(?:\$|(?P<bare>[A-Za-z_]\w*)|\{(?:(?P<name>[A-Za-z_]\w*)(?P<rule>\}|:?[-+?]))?)|[{}]", re.A
@@ -29,22 +32,34 @@ class UnsetVariable(ComposeError):
     """A value needs a variable that is not set here. On the hosts it may be, so its value is unknown."""
 
 
+def iter_assignments(path: Path) -> Iterator[tuple[re.Match[str], str]]:
+    """Yield each entry of an env file that names a variable, with its place. Raises `ComposeError`."""
+    text, position, line = read_project_file(path, any_bytes=True), 0, 1
+    while position < len(text):
+        where = f"{path}, line {line}"
+        if not (match := ASSIGNMENT.match(text, position)):
+            raise ComposeError(f"{where}: this is not NAME=VALUE", hint="correct it, or close its quotes")
+        position, line = match.end(), line + match[0].count("\n")
+        if match["name"]:
+            yield match, where
+
+
 def read_variables(env_files: Iterable[Path], environment: Variables) -> Variables:
     """Return the variables of the env files, overridden by ``environment``. Raises `ComposeError`."""
     variables = dict(environment)
     for path in env_files:
-        text, position, line = read_project_file(path), 0, 1
-        while position < len(text):
-            where = f"{path}, line {line}"
-            if not (match := ASSIGNMENT.match(text, position)):
-                raise ComposeError(f"{where}: this is not NAME=VALUE", hint="correct it, or close its quotes")
-            position, line = match.end(), line + match[0].count("\n")
-            if match.lastgroup not in (None, "name") and match["name"] not in environment:
+        for match, where in iter_assignments(path):
+            if match.lastgroup != "name" and match["name"] not in environment:
                 try:
                     variables[match["name"]] = _parse_value(match, variables, where)
                 except ComposeError as e:
                     variables[match["name"]] = e
     return variables
+
+
+def find_variable_names(value: object) -> set[str]:
+    """Return the variables to which the texts in a value refer."""
+    return {name for match in TOKEN.finditer(str(value)) if (name := match["bare"] or match["name"])}
 
 
 def _parse_value(assignment: re.Match[str], variables: Variables, where: str) -> str:
@@ -83,8 +98,8 @@ def interpolate(text: str, variables: Variables, where: str, depth: int = 0) -> 
         is_set = bool(value) if rule[0] == ":" else value is not None
         if rule[-1] == ("+" if is_set else "-"):
             value = interpolate(operand, variables, where, depth + 1)
-        elif not is_set and rule[-1] != "+":
-            hint = "give it the value that it has on the hosts, in the environment or in the project's .env"
+        elif not is_set and rule[-1] != "+" and (rule[-1] == "?" or IS_COMPLETE not in variables):
+            hint = "give it the value that it needs on the hosts, in the environment or in the project's .env"
             raise UnsetVariable(f"{where}: the variable {name} is not set", hint=hint)
         result += value or ""
         if len(result) > MAX_VALUE_LENGTH:

@@ -23,6 +23,28 @@ def render_next_commands(projects: Iterable[ComposeProject]) -> Iterator[Text]:
         yield from (Text(f"  # {note}", style="yellow") for note in project.notes)
 
 
+def render_projects(projects: Iterable[ComposeProject]) -> Iterator[Text]:
+    """Yield each project's networks, and a line for each group of services that needs one host."""
+    for project in projects:
+        yield Text(f"project {project.name}", style="bold")
+        for network in project.networks:
+            flags = (flag for flag in ("internal", "ipv6", "encrypted") if getattr(network, flag))
+            yield Text(
+                ", ".join(
+                    (f"  network {network.name}", *flags, *(str(pool.subnet) for pool in network.subnets))
+                )
+            )
+        yield from (Text(f"  network {name}, external") for name in project.external)
+        for group in project.groups:
+            names = ", ".join(group.services)
+            yield Text(
+                f"  services {names} need one host: {'; '.join(group.reasons)}"
+                if group.reasons
+                else f"  service {names}"
+            )
+        yield from (Text(f"  {note}", style="yellow") for note in project.notes)
+
+
 def render_short_proofs(proofs: Mapping[str, Matrix]) -> Iterator[Text]:
     for name, matrix in proofs.items():
         green = len(matrix.pairs) - len(matrix.red)

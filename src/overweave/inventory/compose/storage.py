@@ -1,0 +1,60 @@
+"""Says where a service's mounts keep data that is bound to one host."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from collections.abc import Container, Mapping
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+from .normalize import index_settings, is_true
+
+SYSTEM_PATH = re.compile(
+    r"/(etc|usr|var|run|var/run)?$|/(dev|lib|proc|sys|usr/(s?bin|lib|share)|var/lib/docker|etc/ssl/certs)(/|$)"
+    r"|/etc/(localtime|timezone|hosts|hostname|passwd|group|machine-id|resolv\.conf|os-release)$|.*/docker\.sock$"
+)
+"""What every host has, and no service uses to hand data to another."""
+NETWORK_TYPES = ("nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs")
+DATA_SUFFIXES = (".db", ".sqlite", ".sqlite3", ".log", ".sock")
+
+
+def get_volume_name(model: Mapping[str, Any], key: str) -> str:
+    """Return the name that a volume of the project has in Docker."""
+    volume = model["volumes"].get(key) or {}
+    external = volume.get("external")
+    default = key if isinstance(external, dict) or is_true(external) else f"{model['name']}_{key}"
+    return str(volume.get("name") or index_settings(external).get("name") or default)
+
+
+def find_storage(model: Mapping[str, Any], mount: Mapping[str, Any]) -> tuple[str, Path | str] | None:
+    """Return ("volume", its name) or ("path", the path) for a mount; None if all hosts have the same."""
+    source = mount.get("source")
+    if source and mount.get("type") == "volume":
+        options = index_settings((model["volumes"].get(str(source)) or {}).get("driver_opts"))
+        if options.get("type") in NETWORK_TYPES:
+            return None
+        if "bind" in str(options.get("o")):
+            return "path", os.path.normpath(str(options.get("device")))
+        return "volume", get_volume_name(model, str(source))
+    return (
+        ("path", source)
+        if source and mount.get("type") == "bind" and not SYSTEM_PATH.match(str(source))
+        else None
+    )
+
+
+def is_config_file(path: Path | str) -> bool:
+    """Return whether a path is a text file on this machine, of which each host can have a copy."""
+    if os.path.isfile(path) and not str(path).endswith(DATA_SUFFIXES):
+        with contextlib.suppress(OSError), open(path, "rb") as file:
+            return b"\0" not in file.read(1024)
+    return False
+
+
+def find_outermost(path: str, paths: Container[str]) -> str:
+    """Return the shortest of the paths that contains this one."""
+    return next(
+        (str(parent) for parent in reversed(PurePosixPath(path).parents) if str(parent) in paths), path
+    )
