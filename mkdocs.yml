@@ -24,8 +24,9 @@ nav:
       - logins.md
       - fabfile.md
       - containers.md
-      - compose.md
+      - up.md
       - compose-tutorial.md
+      - compose.md
       - differences.md
       - inventories.md
       - backends.md

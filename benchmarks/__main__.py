@@ -44,6 +44,7 @@ MODES = (
     "resolver",
     "policy",
     "networks",
+    "up",
     "day-two",
 )
 CURVE = "3,10,25,50"
@@ -75,6 +76,7 @@ Each with a --help of its own:
   scripts/bench resolver                        its resolver beside the engine's own
   scripts/bench policy                          what 1,000 rules cost, and how soon a container has its rights
   scripts/bench networks                        50 networks against 5, and broadcasts among many hosts
+  scripts/bench up                              `up` and a move of data, beside ssh with Compose and tar
   scripts/bench day-two                         adding and removing a host, backup, restore and migration
 """
 

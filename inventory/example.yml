@@ -152,14 +152,15 @@ images:
     #   entrypoint: []        # The entrypoint for an image from a plain tar, which has none of its own.
     #   command: [sh]         # The default command for such an image.
 
-# The `compose` key lists Compose projects, whose networks `overweave deploy-overlay` creates on all
-# hosts: docs/compose.md.
+# The `compose` key lists Compose projects. `overweave up` runs them, and `overweave deploy-overlay`
+# creates only their networks: docs/compose.md.
 compose:
   - file: shop/compose.yaml   # The project's Compose file, or its folder. A path on its own stands for this key.
     overrides: [shop/staging.yaml]  # Further files, as with more -f options. They replace compose.override.yaml.
     project: staging          # The project's name, as with -p. By default, it is the name that Compose chooses.
     env_files: [shop/staging.env]  # Files of variables in place of .env, as with --env-file.
     profiles: [metrics]       # The active profiles, as with --profile.
+    place: {db: web3, api: [web1, web2]}  # The hosts of services. Any other service stays where it runs.
 
 # The `networks` key lists additional Docker networks, which `overweave apply-networks` creates and
 # removes: docs/networks.md.

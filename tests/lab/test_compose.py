@@ -121,7 +121,8 @@ def test_tutorial_runs_as_written(tmp_path):
     page = (CHECKOUT / "docs/compose-tutorial.md").read_text()
     project, inventory = re.findall(r"^```yaml\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
     with create_swarm_bed(CURRENT, tmp_path) as bed:
-        save_project(bed, project)
+        (bed.folder / "shop").mkdir()
+        (bed.folder / "shop/compose.yaml").write_text(project)
         bed.write(
             "fleet.yml", yaml.safe_load(inventory) | {key: bed.wanted()[key] for key in ("ssh", "hosts")}
         )
@@ -135,6 +136,7 @@ def test_tutorial_runs_as_written(tmp_path):
                 )
         for step in parse_page_steps(page):
             run_tutorial_step(bed, step)
+        assert [bed.do(host, "find /srv -name overweave; docker volume ls -q") for host in HOSTS] == [""] * 3
         assert_nothing_is_left(bed, HOSTS)
 
 
@@ -149,7 +151,7 @@ def run_tutorial_step(bed, step):
             outputs.append(
                 bed.do(
                     step.host,
-                    f"cd /root/shop; exec 2>&1; {command.replace('curl -s', 'set +e; curl -sm 5')}; true",
+                    f"exec 2>&1; {command.replace('curl -s', 'set +e; curl -sm 5')}; true",
                 )
             )
         else:

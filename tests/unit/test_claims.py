@@ -70,6 +70,10 @@ PROMISES = {
         "routed_upgrade upgrade_from_release_fails_no_request_and_restarts_no_container",
         RETURNING_HOST,
     ),
+    "`up` loses no data": (
+        "up project_starts_in_order_and_updates_only_what_changed[26-swarm]",
+        "up running_project_is_adopted_and_moves_with_its_data[26-swarm]",
+    ),
     "a removed network stays removed": (
         RETURNING_HOST,
         "swarm_return removed_host_returns_as_printed_and_revives_no_network[leader]",

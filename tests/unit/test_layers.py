@@ -20,6 +20,7 @@ LAYERS = (
     {"networks"},
     {"backends"},
     {"hosts"},
+    {"projects"},
     {"cli"},
 )
 """Bottom to top: a folder imports from those below it, and never from one beside it."""
@@ -30,13 +31,13 @@ OVERLAY_ORDER = """
     rotate_keys rotate_certificates bench check watch
 """
 """The parts of overlay/, bottom to top."""
-MAX_ROOT_ENTRIES = 12
+MAX_ROOT_ENTRIES = 13
 """Entries of the package's root: each is a subject that a user would name."""
 MAX_MODULES_PER_FOLDER = 30
 
 THIRD_PARTY_IMPORTERS = {
     "paramiko": ("remote/ssh/", "remote/clients/"),
-    "docker": ("remote/clients/",),
+    "docker": ("remote/clients/", "projects/local_files"),
     "consul": ("backends/cluster_store/clients/",),
     "requests": ("remote/clients/", "backends/cluster_store/clients/"),
     "urllib3": ("remote/clients/",),

@@ -17,6 +17,7 @@ import fabric
 from fabric.main import Fab
 from invoke.exceptions import Exit, ParseError
 from invoke.parser.argument import Argument
+from invoke.parser.context import to_flag
 from invoke.terminals import pty_size
 
 from overweave import __version__
@@ -146,6 +147,7 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
             merge_tasks(collect(Path(self.collection.loaded_from), words), self.collection)
         typed, plain = self.core.unparsed, self._list_plain_tasks()
         tasks = {*self.collection.task_names, *plain}
+        typed = self._translate_compose_words(typed, tasks, plain)
         topic = habits.find_help_topic(typed, tasks, plain)
         if topic:
             self.args.help.set_value(topic, cast=False)
@@ -155,6 +157,29 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
         self.core.unparsed = [] if topic is not None else habits.normalise_arguments(typed, tasks, plain)
         with self._explain_parse_errors():
             super().parse_tasks()
+
+    def _translate_compose_words(self, words: list[str], tasks: set[str], plain: set[str]) -> list[str]:
+        """Let `up`, `ps`, `logs`, `exec` and `down` take their arguments as Compose does."""
+        index = next((index for index, word in enumerate(words) if word in tasks), None)
+        if index is None or words[index] in plain or words[index] not in habits.COMPOSE_FLAGS:
+            return words
+        own = self.collection[words[index]].get_arguments()
+        if not {"compose", "project"} <= {argument.name for argument in own}:
+            return words  # A user's task of that name.
+        takes_value = {
+            to_flag(name)
+            for argument in (*self.core_args(), *own)
+            if argument.takes_value
+            for name in argument.names
+        }
+        try:
+            translated, command = habits.translate_compose_words(words[index:], takes_value)
+        except UsageError as e:
+            raise _make_usage_exit(e) from None
+        if words[index] == "exec":
+            rest = self.argv[self.argv.index("--") :] if "--" in self.argv else []
+            self.core.command = shlex.join([*command, *rest] if command else rest[1:])
+        return [*words[:index], *translated]
 
     def _list_plain_tasks(self) -> set[str]:
         """The names and aliases of a fabfile's own tasks, which keep Fabric's rules for their options."""

@@ -22,6 +22,8 @@ class ComposeSource:
     project: str = ""
     env_files: tuple[Path, ...] = ()
     profiles: tuple[str, ...] = ()
+    place: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    """Services, each with its hosts."""
 
     @classmethod
     def parse(cls, text: str) -> ComposeSource:
@@ -49,6 +51,7 @@ class ComposeProject:
     - ``external``: the names of the networks that the project expects to exist.
     - ``groups``: all services, each group after those that it depends on.
     - ``notes``: what works differently than on one host.
+    - ``shell_variables``: the names of the variables that its networks take from the user's shell.
     """
 
     name: str
@@ -56,6 +59,7 @@ class ComposeProject:
     external: tuple[str, ...]
     groups: tuple[ServiceGroup, ...]
     notes: tuple[str, ...]
+    shell_variables: tuple[str, ...] = ()
 
     @property
     def routed_feature(self) -> str:

@@ -56,7 +56,7 @@ class Outage(Flag):
 class Finding:
     """One observation of a check, with its severity and its fix.
 
-    The last four fields serve `overlay.layers`, which groups symptoms under their cause.
+    The fields from ``others`` to ``effects`` serve `overlay.layers`, which groups symptoms under their cause.
 
     - ``check``: the name of the check, as in ``pairs.vxlan``.
     - ``seen``: what was observed.
@@ -68,6 +68,7 @@ class Finding:
     - ``breaks``: the outages that this fault causes; None if the name of the check decides.
     - ``follows``: the outages of which it can be a symptom; None if the name of the check decides.
     - ``effects``: the findings that are grouped under this one as its symptoms.
+    - ``containers``: the names by which `check: accept:` can single the finding out.
     """
 
     check: str
@@ -81,6 +82,7 @@ class Finding:
     breaks: Outage | None = field(default=None, compare=False)
     follows: Outage | None = field(default=None, compare=False)
     effects: tuple[Finding, ...] = field(default=(), compare=False)
+    containers: tuple[str, ...] = field(default=(), compare=False)
 
     def about(self, others: Iterable[str]) -> Finding:
         """Return a copy that also concerns the hosts ``others``."""

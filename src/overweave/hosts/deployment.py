@@ -73,16 +73,21 @@ def deploy_all_networks(
     batch: Batch = ALL_AT_ONCE,
     about: Collection[str] = (),
     prove_all: bool = False,
+    adopts: bool = False,
+    shows_all: bool = False,
 ) -> FleetDeployment:
     """Deploy and prove the main network, then the networks of ``projects`` and those that the fleet has.
 
-    ``prove_all`` also proves the further networks that have a proof on record. The other arguments are those
-    of `deploy.deploy`. A refusal of a further network comes before any change.
+    ``prove_all`` also proves the further networks that have a proof on record. ``adopts`` allows replacing
+    them, but not the main one. With ``shows_all``, ``before`` gets their preview with the first plan. The
+    other arguments are those of `deploy.deploy`. A refusal of a further network comes before any change.
     """
 
     def check_and_confirm(plan: Plan) -> None:
-        preview_further_networks(session, projects, replace_network=replace_network, warns=False)
-        before(plan)
+        further = preview_further_networks(
+            session, projects, replace_network=replace_network or adopts, warns=False
+        )
+        before(Plan(plan.stages + further.stages) if shows_all else plan)
 
     main = deploy.deploy(
         session, replace_network=replace_network, batch=batch, before=check_and_confirm, about=about
@@ -94,7 +99,7 @@ def deploy_all_networks(
 
     outcome = apply_networks(
         session,
-        replaces=replace_network,
+        replaces=replace_network or adopts,
         before=lambda reconciliation: before(reconciliation.plan),
         selection=NetworkSelection(projects, listed=False, restarts=True),
         prove_all=prove_all or main.matrix is not None,

@@ -41,6 +41,9 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
     ]
     for group, names in wanted.groups.items():
         refuse_unknown_hosts(f"groups.{group}", names, tuple(wanted.hosts))
+    for number, project in enumerate(wanted.compose):
+        for service, names in project.place.items():
+            refuse_unknown_hosts(f"compose.{number}.place.{service}", names, tuple(wanted.hosts))
     _refuse_other_backend_keys(hosts, wanted)
     _check_role_count("store.servers", wanted.store.servers, hosts, "store", "run the store")
     _refuse_misplaced_store_keys(hosts, wanted.store)
@@ -89,7 +92,14 @@ def _build_compose_source(project: GivenProject, folder: Path) -> ComposeSource:
         tuple(_resolve_path(folder, text, "compose") for text in texts)
         for texts in ([project.file], project.overrides, project.env_files)
     )
-    return ComposeSource(file, overrides, project.project or "", env_files, tuple(project.profiles))
+    return ComposeSource(
+        file,
+        overrides,
+        project.project or "",
+        env_files,
+        tuple(project.profiles),
+        tuple((name, tuple(hosts)) for name, hosts in project.place.items()),
+    )
 
 
 def _build_host(name: str, host: GivenHost, ssh: GivenSsh, folder: Path) -> model.Host:

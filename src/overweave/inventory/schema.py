@@ -34,6 +34,7 @@ from .fields import (
     read_choice,
     read_number,
     read_word,
+    wrap_scalar_in_list,
 )
 from .hosts_option import split_ssh_target
 from .monitor import FlagOrMonitor, GivenMonitor
@@ -319,6 +320,14 @@ class GivenProject(Model):
     project: Name | None = None
     env_files: list[Text] = []
     profiles: list[Name] = []
+    place: dict[
+        Name,
+        Annotated[
+            list[HostName],
+            Field(min_length=1),
+            BeforeValidator(wrap_scalar_in_list, json_schema_input_type=list[HostName] | HostName),
+        ],
+    ] = {}
 
 
 def _expand_project_shorthand(value: object) -> object:

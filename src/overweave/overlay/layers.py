@@ -38,7 +38,7 @@ CHECKS_BY_LAYER = {
     Layer.FIREWALL: "firewall pairs policy tunnel.firewall",
     Layer.TUNNEL: "tunnel",
     Layer.CONTROL: "endpoints gossip nodes routed store swarm engines.store addresses.free addresses.use",
-    Layer.DATA: "containers network networks rows vxlan pairs.loss pairs.mtu pairs.round-trip",
+    Layer.DATA: "containers network networks placement rows vxlan pairs.loss pairs.mtu pairs.round-trip",
     Layer.NAMES: "endpoints.aliases",
 }
 """The checks of each layer, by their whole name or by the part before the dot."""

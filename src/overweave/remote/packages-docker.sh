@@ -1,7 +1,8 @@
-# Two more actions for packages.sh, which stands after this. other-engine.sh stands before it.
+# Three more actions for packages.sh, which stands after this. other-engine.sh stands before it.
 # find_docker prints the version of Docker, if it is known, then the packages that bring it, if
 # the package manager can install them.
 # install_docker installs the given ones, else those that it finds. They go on no list, because they stay.
+# install_compose adds Compose to an engine that is there.
 # Exit code 69: no repository has Docker, and standard output has the ID and ID_LIKE of the system.
 not_offered() {
   echo "no package repository has Docker" >&2
@@ -36,12 +37,27 @@ choose_rpm() {
   done
   not_offered
 }
+find_compose() { # ENGINE_PACKAGE
+  # The distribution's Compose would bring the distribution's engine.
+  names="docker-compose-v2 docker-compose docker-compose-plugin"
+  [ "$1" != docker-ce ] || names=docker-compose-plugin
+  for package in $names; do
+    case $manager in
+    apt-get) offered=$(candidate "$package") ;;
+    dnf | yum) offered=$("$manager" -y list "$package" 2> /dev/null | sed -n "s/^$package\.[a-z0-9_]*  *\([^ ]*\) .*/\1/p" | tail -n 1) ;;
+    *) echo docker-compose && return ;;
+    esac
+    printf '2.24.4\n%s\n' "${offered#*:}" | sort -CV && echo "$package" && return
+  done
+  false
+}
 choose_docker() {
   case $manager in
   apt-get) choose_debs ;;
   dnf | yum) choose_rpm ;;
   *) chosen=docker version= ;;
   esac
+  [ ! "$version" ] || ! package=$(find_compose "${chosen%% *}") || chosen="$chosen $package"
 }
 
 # Nothing is downloaded but the lists: a hundred megabytes would not arrive in the time of a question.
@@ -60,6 +76,24 @@ find_docker() {
   esac
   printf '%s\n' "$version" "$chosen"
 }
+install_for_good() {
+  case $manager in
+  apt-get) apt -o Dpkg::Options::=--force-confold --no-install-recommends --no-remove install "$@" ;;
+  dnf | yum) run "$manager" -y --exclude=podman-docker install "$@" ;;
+  zypper) run zypper --non-interactive install --no-recommends "$@" ;;
+  pacman) run pacman --sync --noconfirm --needed "$@" ;;
+  esac || fail
+}
+install_compose() {
+  lists= engine=
+  [ "$manager" != apt-get ] || apt -o Acquire::Languages=none update || exit_if_locked
+  ! present docker-ce || engine=docker-ce
+  if ! package=$(find_compose "$engine"); then
+    echo "no package repository has Compose 2.24.4 or later: add Docker's, which has docker-compose-plugin" >&2
+    exit 69
+  fi
+  install_for_good "$package"
+}
 install_docker() {
   # While this run waited for the lock, its holder may have installed one, as cloud-init does.
   if found=$(other_engine); then
@@ -70,12 +104,7 @@ install_docker() {
     lists=
     choose_docker
     [ $# -gt 0 ] || set -- $chosen
-    case $manager in
-    apt-get) apt -o Dpkg::Options::=--force-confold --no-install-recommends --no-remove install "$@" ;;
-    dnf | yum) run "$manager" -y --exclude=podman-docker install "$@" ;;
-    zypper) run zypper --non-interactive install --no-recommends "$@" ;;
-    pacman) run pacman --sync --noconfirm --needed "$@" ;;
-    esac || fail
+    install_for_good "$@"
   fi
   run systemctl enable docker.service || fail
 }

@@ -27,7 +27,7 @@ LOCK_WAIT_SECONDS = 600
 TRIAL_TIMEOUT_SECONDS = 50
 """The time limit of a trial installation, which is below that of a query to a host."""
 NOT_OFFERED, LOCKED, TIMED_OUT = 69, 75, 124
-FIND_DOCKER, INSTALL_DOCKER = "find_docker", "install_docker"
+FIND_DOCKER, INSTALL_DOCKER, INSTALL_COMPOSE = "find_docker", "install_docker", "install_compose"
 _FAILURE_CAUSE_PATTERN = re.compile(
     r"^ *(Problem.*:|No match for argument:|\S+ : (Depends|Conflicts|Breaks):|[EW]: Failed to fetch) \S.*"
     r"(\n +- .*)?",
@@ -49,7 +49,7 @@ def build_package_script(
 ) -> tuple[str, ...]:
     """Return the shell script for a package ``action``, such as install or remove, followed by its arguments.
     ``listed_in`` is the host's file that tracks the packages that Overweave installed."""
-    is_docker_action = action in (FIND_DOCKER, INSTALL_DOCKER)
+    is_docker_action = action in (FIND_DOCKER, INSTALL_DOCKER, INSTALL_COMPOSE)
     helpers = (
         read_bundled_script("remote/facts/docker/other-engine.sh")
         + read_bundled_script("remote/packages-docker.sh")
@@ -164,7 +164,7 @@ class PackageManager:
                 )
             except CommandFailed as e:
                 if e.status != LOCKED:
-                    description = " ".join((self.manager, action.removesuffix("_docker"), *packages))
+                    description = " ".join((self.manager, action.partition("_")[0], *packages))
                     raise CommandFailed(description, e.status, e.output, host=host) from e
                 return CommandResult(transaction, LOCKED, e.output, "")
 

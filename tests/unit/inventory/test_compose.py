@@ -222,7 +222,7 @@ def test_command_selects_the_same_project_in_a_clean_shell(tmp_path, monkeypatch
     assert project.groups[0].command.endswith(
         f"-f {MAIN} -f p.yml --env-file e --profile m up -d --no-deps -- --build"
     )
-    assert (project.networks[0].name, "$NET of your shell" in project.notes[0]) == ("prod1", True)
+    assert (project.networks[0].name, project.shell_variables) == ("prod1", ("NET",))
 
 
 def test_env_file_may_be_latin_1_and_can_be_disabled(tmp_path, monkeypatch):

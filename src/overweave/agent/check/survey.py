@@ -178,7 +178,7 @@ class ContainerSurveyor:
         inspected, running, skipped = [], [], []
         for entry in listed:
             labels = entry.get("Labels") or {}
-            if PROBE_LABEL in labels or (self._label and self._label not in labels):
+            if PROBE_LABEL in labels or (self._label and not _has_label(labels, self._label)):
                 continue
             attached = ((entry.get("NetworkSettings") or {}).get("Networks") or {}).values()
             key = (entry["Id"], *entry["Names"], *sorted(endpoint["EndpointID"] for endpoint in attached))
@@ -457,3 +457,9 @@ def parse_etc_hosts(hosts_file: bytes) -> Iterator[tuple[str, str]]:
     """Yield each name of an /etc/hosts file with its IPv4 address."""
     for address, names in re.findall(r"(?m)^[ \t]*([\d.]+)[ \t]([^#\n]*)", hosts_file.decode("latin-1")):
         yield from ((name, address) for name in names.split() if is_ip(address))
+
+
+def _has_label(labels: dict[str, str], wanted: str) -> bool:
+    """Return whether the labels match ``KEY``, or ``KEY=VALUE,VALUE`` with one of the values."""
+    key, _, values = wanted.partition("=")
+    return key in labels and (not values or labels[key] in values.split(","))

@@ -69,6 +69,10 @@ class RoundScheduler:
         agent_error = Result(AGENT_ERROR, source_host=self._host)
         more = (
             *more,
+            *(
+                Result(check, source_host=self._host, source=name, source_id=name, problem=text)
+                for check, name, text in survey.host.misplaced
+            ),
             *(agent_error._replace(source_id=part, problem=reason) for part, reason in read_errors().items()),
             *(
                 Result(

@@ -21,6 +21,7 @@ from overweave.core.not_asked import UnreachableHosts
 from overweave.overlay.check.run import run_check
 from overweave.overlay.check.verdict import CheckVerdict
 from overweave.overlay.proof.matrix import Matrix
+from overweave.projects.check import check_placements
 
 CHECK_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
 
@@ -42,7 +43,8 @@ def check(c: FleetContext, options: Options = CHECK_OPTIONS, compose: list[str] 
     Probes from the network namespace of every running container on every overlay: its peers, also with
     full-size packets, their names, its egress, and its published ports. With a policy, what it allows must
     arrive, and what it forbids must not. Applications notice nothing. Adds the findings of `fab doctor` and
-    the proof of each network. Exit code 0 if everything was measured and passed.
+    the proof of each network, and checks that services run where `fab up` placed them. Exit code 0 if
+    everything was measured and passed.
 
     Example: fab check -H host1,host2
     """
@@ -51,7 +53,9 @@ def check(c: FleetContext, options: Options = CHECK_OPTIONS, compose: list[str] 
         _print_log_path_early(),
         start_run(c, options, skip_unreachable=True) as run,
     ):
-        verdict = run.gather(run_check, _compare_compose_files(run, compose))
+        verdict = run.gather(
+            run_check, [*_compare_compose_files(run, compose), *run.gather(check_placements)]
+        )
         if run.files.on_stdout:
             last.callback(run.progress, "", verdict.summary)
         else:

@@ -25,6 +25,7 @@ from overweave.cli.report.networks.compose import projects_to_json, render_short
 from overweave.cli.report.serialise import build_json_report, to_json_value
 from overweave.core.compose import ComposeProject
 from overweave.core.errors import Refused, UsageError
+from overweave.core.findings import Severity
 from overweave.core.model import Batch
 from overweave.core.not_asked import UnreachableHosts, format_not_asked
 from overweave.core.wording import join_first_items
@@ -173,17 +174,18 @@ def conclude_change(run: TaskRun, plan: Plan, matrix: Matrix, **extra_json: Any)
     )
 
 
-def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], None]:
+def asking(session: Session, *, yes: bool, stderr: bool, prints: bool = True) -> Callable[[Plan], None]:
     """Return a callback that prints a plan, and asks for confirmation if the plan stops or disconnects
     containers, or changes who may reach them.
 
-    ``yes`` skips the questions, and ``stderr`` prints the plan there instead of on stdout.
+    ``yes`` skips the questions, and ``stderr`` prints the plan there instead of on stdout. Without
+    ``prints``, the caller has shown it.
     """
 
     def confirm_plan(plan: Plan) -> None:
         """Print the plan, and ask before restarts, disconnections, and policy changes that allow more or cut
         connections."""
-        if plan:
+        if plan and prints:
             text.console(stderr=stderr).print(text.plan(plan, session.fleet.names))
         if question := restarts.format_restart_prompt(plan):
             # Imported late: only a deployment with a store asks.
@@ -239,8 +241,16 @@ def end_with(matrix: Matrix, progress: Progress, left_out: str = "") -> None:
     exit_unless(not matrix.failed)
 
 
-@cluster_task(section=Section.START, featured=2, read_only=True)
-def preflight(c: FleetContext, options: Options = PLAN_OPTIONS) -> None:
+@cluster_task(
+    section=Section.START,
+    featured=2,
+    read_only=True,
+    iterable=["compose"],
+    help={
+        "compose": "read this Compose file, and check the hosts' Compose; repeat the option for more projects"
+    },
+)
+def preflight(c: FleetContext, options: Options = PLAN_OPTIONS, compose: list[str] | None = None) -> None:
     """
     Find what would break a deployment.
 
@@ -251,7 +261,15 @@ def preflight(c: FleetContext, options: Options = PLAN_OPTIONS) -> None:
     Example: fab preflight -H host1,host2
     """
     with start_run(c, options, skip_unreachable=True) as run:
+        has_projects = bool(run.read_projects(compose) if compose else run.session.fleet.compose)
         result, facts = run.gather(deploy.run_preflight, replace_network=options.replace_network)
+        if has_projects:
+            from overweave.projects.compose_program import check_compose, gather_compose
+
+            found = check_compose(
+                run.gather(gather_compose), Severity.WARNING, installs=options.install_docker
+            )
+            result = replace(result, findings=(*result.findings, *found))
         missing = run.session.not_asked or UnreachableHosts()
         unanswered = report_silent_hosts(missing, run.session.fleet.control_plane)
         whole = replace(result, findings=tuple(fold_effects((*unanswered, *result.findings))))

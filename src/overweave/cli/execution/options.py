@@ -38,7 +38,7 @@ WANTED = {
     "replace-network": "replace an existing network that has the same name but different settings",
     "encrypt": "connect the hosts by an encrypted tunnel, with the whole overlay inside (WireGuard)",
     "install-docker": (
-        "install Docker with the package manager on hosts that lack it; Overweave never uninstalls it"
+        "install Docker and Compose with the package manager on hosts that lack them; they are never removed"
     ),
     "monitor": "install a service on each host that keeps probing the network and serves Prometheus metrics",
     "no-monitor": "remove the hosts' monitors",

@@ -7,14 +7,16 @@ have on these hosts. If they were set, the inventory would keep them even when t
 from __future__ import annotations
 
 import json
+import os
 import re
 import textwrap
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import fields, replace
 from ipaddress import IPv4Network
 from pathlib import Path
 
 from overweave.backends.choice import FleetBackendSupport, HostBackendSupport, assess_backend_support
+from overweave.core.compose import ComposeSource
 from overweave.core.errors import Refused
 from overweave.core.model import (
     DEFAULT_STORE_IMAGES,
@@ -319,3 +321,16 @@ def _append_comment(line: str, comment: str) -> str:
 
 def _find_non_default_fields(settings: BackupSchedule | Swarm) -> dict[str, object]:
     return {f.name: value for f in fields(settings) if (value := getattr(settings, f.name)) != f.default}
+
+
+def format_projects(sources: Iterable[ComposeSource], folder: Path) -> str:
+    """Return the key ``compose`` for an inventory in this folder."""
+    lines = ["", "compose:"]
+    for source in sources:
+        file, *overrides = (
+            format_yaml_value(os.path.relpath(path, folder)) for path in (source.file, *source.overrides)
+        )
+        lines.append(f"  - file: {file}")
+        lines += [f"    overrides: [{', '.join(overrides)}]"] if overrides else []
+        lines += [f"    project: {format_yaml_value(source.project)}"] if source.project else []
+    return "\n".join(lines) + "\n"

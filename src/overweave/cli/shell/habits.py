@@ -2,13 +2,59 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+import os
+from collections.abc import Collection, Container, Iterator, Sequence
+
+from overweave.core.errors import UsageError
 
 HELP_FLAGS = ("-h", "--help")
 OUTPUT_FLAGS = ("-q", "--quiet", "-v", "--verbose", "--no-color")
 JSON_FLAG = "--json"
 SSH_FLAGS = ("-H", "-i", "-S")
 """Fabric's own options. After a task that still needs an argument, Invoke would take them for it."""
+
+
+COMPOSE_FLAGS = {
+    "up": {"-d": "", "--detach": "", "--build": "", "--wait": "", "-f": "--compose"},
+    "down": {"-f": "--compose"},
+    "ps": {"-a": "", "--all": "", "-f": "--compose"},
+    "logs": {"-f": "--follow", "-n": "--tail", "-t": "--timestamps"},
+    "exec": {
+        "-it": "",
+        "-ti": "",
+        "-t": "",
+        "-T": "--no-tty",
+        "-u": "--user",
+        "-w": "--workdir",
+        "-e": "--env",
+    },
+}
+"""Compose's options by task, with ours for them; "" for what the task does anyway."""
+
+
+def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -> tuple[list[str], list[str]]:
+    """Rewrite a task of `COMPOSE_FLAGS` with its arguments. Also return the command of `exec`, which needs no
+    ``--``. A service may have the name of a task, such as migrate, so no other task can follow."""
+    task, *rest = words
+    flags, translated, has_service = COMPOSE_FLAGS[task] | {"-p": "--project"}, [task], False
+    while rest:
+        word = rest.pop(0)
+        if (task, word) == ("exec", "-i") and not (rest and os.path.isfile(os.path.expanduser(rest[0]))):
+            continue  # It is Docker's --interactive, and names no ssh key.
+        if word.startswith("-"):
+            flag = flags.get(word, word)
+            has_value = flag in takes_value and rest and (rest[0] == "-" or not rest[0].startswith("-"))
+            translated += [flag, rest.pop(0)] if has_value else filter(None, [flag])
+        elif task in ("up", "down"):
+            raise UsageError(
+                f"{task} takes whole projects, and no {word!r}", hint="choose one with --project or --compose"
+            )
+        elif task == "exec" and has_service:
+            return translated, [word, *rest]
+        else:
+            translated.insert(1, f"--service={word}")
+            has_service = True
+    return translated, []
 
 
 def find_help_topic(words: Sequence[str], tasks: Collection[str], plain: Collection[str] = ()) -> str | None:

@@ -62,7 +62,7 @@ class ProjectLoader:
     ) -> dict[str, Any]:
         """Return the project's name and sections. ``services`` has the active ones, and ``inactive`` the
         names of the others. Raises `ComposeError`."""
-        name = name or get_variable(variables, "COMPOSE_PROJECT_NAME") or self._derive_name(files, variables)
+        name = name or self.derive_name(files, variables)
         model = self._load_files(files, files[0].parent, {**variables, "COMPOSE_PROJECT_NAME": name}, 0)
         active = {
             word.strip()
@@ -83,8 +83,10 @@ class ProjectLoader:
         inactive = [key for key in model.get("services", {}) if key not in services]
         return model | {"name": name, "services": services, "inactive": inactive, "networks": networks}
 
-    def _derive_name(self, files: Sequence[Path], variables: Variables) -> str:
-        """Return the last `name:` of the files, or else the name of the first one's folder."""
+    def derive_name(self, files: Sequence[Path], variables: Variables) -> str:
+        """Return $COMPOSE_PROJECT_NAME, the last `name:` of the files, or that of the first one's folder."""
+        if given := get_variable(variables, "COMPOSE_PROJECT_NAME"):
+            return given
         written = next(filter(None, (self._read(path).get("name") for path in reversed(files))), "")
         name = str(interpolate_values(written, variables)) or files[0].parent.name
         return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")

@@ -93,15 +93,19 @@ def find_project_files(source: ComposeSource) -> ProjectFiles:
     return ProjectFiles(folder, files, env_files, profiles, [word for option in options for word in option])
 
 
+def read_project_name(source: ComposeSource) -> str:
+    """Return a project's name, and read no more of it than that takes."""
+    if source.project:
+        return source.project
+    found = find_project_files(source)
+    return ProjectLoader().derive_name(found.files, read_variables(found.env_files, os.environ))
+
+
 def read_project(source: ComposeSource, hosts: Sequence[str]) -> ComposeProject:
     """Read one project as `docker compose up` in its folder would. Raises `ComposeError`."""
     found, loader = find_project_files(source), ProjectLoader()
     files, model = found.files, _resolve_model(loader, found, source.project)
-    notes = [
-        f"its networks depend on ${name} of your shell, which Compose needs on the hosts, too"
-        for name in _list_network_variables(loader)
-        if name in os.environ
-    ]
+    of_shell = tuple(name for name in _list_network_variables(loader) if name in os.environ)
     if not PROJECT_NAME.fullmatch(name := model["name"]):
         hint = "give it a `name:` of lower-case letters, digits, '-' and '_'"
         raise ComposeError(f"{files[0]}: the project has no valid name", hint=hint)
@@ -113,7 +117,7 @@ def read_project(source: ComposeSource, hosts: Sequence[str]) -> ComposeProject:
     # The project's folder may have another name on the hosts.
     command = shlex.join(("docker", "compose", "-p", name, *found.options, "up", "-d", "--no-deps"))
     groups = group_services(model, command)
-    return ComposeProject(name, networks, tuple(reader.external), groups, (*reader.notes, *notes))
+    return ComposeProject(name, networks, tuple(reader.external), groups, tuple(reader.notes), of_shell)
 
 
 def _find_default_files(folder: Path, variables: Variables) -> list[Path]:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
+from overweave.agent.model.policy import PROJECT_LABEL
 from overweave.agent.model.records import (
     CONNTRACK_FULL,
     FAILED,
@@ -91,15 +92,36 @@ def run_check(session: Session, known: Sequence[Finding] = ()) -> CheckVerdict:
     )
 
 
+def check_projects(
+    session: Session, names: Sequence[str], find_more: Callable[[], list[Finding]]
+) -> CheckVerdict:
+    """Probe from the containers of these Compose projects, and add the findings of ``find_more``. It follows
+    a deployment, which has gathered the facts and proven the networks."""
+    started, more = session.clock.monotonic(), start_in_background(find_more)
+    probed, failed, notes = probe_and_explain(session, session.found, f"{PROJECT_LABEL}={','.join(names)}")
+    findings, accepted = apply_accept_rules(
+        session.fleet.check.accept, sorted((*more(), *notes), key=rank_finding), probed.results
+    )
+    return CheckVerdict(
+        session.fleet.names,
+        probed,
+        tuple(failed),
+        findings,
+        accepted,
+        None,
+        session.clock.monotonic() - started,
+    )
+
+
 def probe_and_explain(
-    session: Session, facts: FleetFacts
+    session: Session, facts: FleetFacts, label: str = ""
 ) -> tuple[ProbeOutcome, list[Failure], list[Finding]]:
-    """Probe from all containers. Return the results, the grouped failures, and findings about what was not
-    covered."""
+    """Probe from all containers, or those with a label. Return the results, the grouped failures, and
+    findings about what was not covered."""
     session.progress("", "probing peers, names, egress and published ports from each container")
     closed = ClosedPorts(session, facts)
     with closing(CheckAgents(session)) as agents:
-        probed = run_probes(session, agents, facts, intended=closed.is_intended)
+        probed = run_probes(session, agents, facts, label=label, intended=closed.is_intended)
         probed = replace(probed, results=mark_diverted_ports(session, agents, facts, probed.results))
         unreachable_ids = {r.target_id for r in probed.results if r.check == LOCAL_PORT and r.problem}
         # A container that its own host does not reach needs no second report.

@@ -200,7 +200,11 @@ def apply_accept_rules(
     def find_rule_for_finding(finding: Finding) -> Accept | None:
         """Return the first `check.accept` rule that tolerates a finding, or None. Silent hosts and
         connectivity test failures are never tolerated."""
-        covering = (rule for rule in rules if rule.covers(finding.check, (finding.host, finding.peer)))
+        covering = (
+            rule
+            for rule in rules
+            if rule.covers(finding.check, (finding.host, finding.peer), finding.containers)
+        )
         # The exit code is not 0 for these, whatever is accepted.
         return (
             None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
 from overweave.core.declared_networks import BRIDGE
@@ -68,12 +69,13 @@ def check_split_volumes(live: Live, places: Places) -> Iterator[Fault]:
     for (project, service), hosts in hosts_by_service.items():
         if len(set(hosts)) > 1:
             subject = to_safe_line(f"service {service} of project {project}")
-            yield Fault(
-                warning(
-                    "containers.volume",
-                    f"{subject} has a volume, and runs on {abbreviate_names(sorted(set(hosts)))}",
-                    matters="each copy has its own data, and clients reach any of them",
-                    fix="stop all but one, and start other services with `--no-deps`. If the copies are "
-                    "intended, list containers.volume under `check: accept:`",
-                )
+            name = f"{project}-{service}-1"
+            finding = warning(
+                "containers.volume",
+                f"{subject} has a volume, and runs on {abbreviate_names(sorted(set(hosts)))}",
+                matters="each copy has its own data, and clients reach any of them",
+                fix="stop all but one, and start other services with `--no-deps`. If the copies are "
+                f"intended, list `{{finding: containers.volume, containers: {to_safe_line(name)}}}` "
+                "under `check: accept:`",
             )
+            yield Fault(replace(finding, containers=(name,)))

@@ -17,6 +17,8 @@ def render_next_commands(projects: Iterable[ComposeProject]) -> Iterator[Text]:
         yield Text.assemble(
             "\n", (f"project {project.name}", "bold"), ": run each line on a host of your choice"
         )
+        if names := ", ".join(project.shell_variables):
+            yield Text(f"  # first set {names} as in your shell: the networks depend on that", style="yellow")
         for group in project.groups:
             yield from (Text(f"  # on one host: {reason}", style="yellow") for reason in group.reasons)
             yield Text(f"  {group.command}")

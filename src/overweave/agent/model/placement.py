@@ -1,0 +1,153 @@
+"""What a host records of a Compose project, and whether its containers agree. The tool shares these types."""
+
+from __future__ import annotations
+
+import os
+import zlib
+from typing import TYPE_CHECKING, NamedTuple, TypedDict
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+ROOT = "/srv/overweave"
+STATE_FOLDER = f"{ROOT}/.state"
+SCRATCH_FOLDER = f"{STATE_FOLDER}/scratch"
+FORMAT_VERSION = 1
+NOT_RUNNING, MISPLACED = "placement.missing", "placement.stray"
+OWN, PARTIAL, ARRIVED, LEFT = "own", "partial", "arrived", "left"
+"""The states of a host's copy of some data.
+
+A move takes the target through PARTIAL to ARRIVED, and ends when the source records LEFT. Until then, the
+source's copy is the valid one.
+"""
+
+
+class Placement(TypedDict):
+    """Where a project's services belong. Each host has a copy, and the highest ``serial`` wins.
+
+    - ``services``: their hosts, in the order in which the services start.
+    - ``jobs``: the services that need no running container.
+    - ``stateful``: the services that can write to a volume or a folder.
+    """
+
+    serial: int
+    services: dict[str, list[str]]
+    jobs: list[str]
+    stateful: list[str]
+    is_down: bool
+
+
+class Started(TypedDict):
+    """What a service was last started with.
+
+    - ``settings``: a digest of what Compose compares by itself.
+    - ``content``: a digest of its inline configs and secrets, which Compose does not compare.
+    - ``follows``: the IDs of the containers after which it is to be recreated.
+    """
+
+    settings: str
+    content: str
+    follows: list[str]
+    is_ready: bool
+
+
+class ProjectRecord(TypedDict):
+    """A host's file on a project.
+
+    - ``host``: its own name in ``placement``.
+    - ``pins``: the mounted paths that are not below ``folder``, as in an adopted project.
+    - ``data``: the state of each volume and folder, by ``volume:NAME``, ``path:PATH`` or
+      ``anonymous:SERVICE:TARGET``.
+    - ``outdated``: the services whose files have changed since they started.
+    - ``built``: by image, a digest of its sources and its ID.
+    """
+
+    version: int
+    placement: Placement
+    host: str
+    folder: str
+    pins: dict[str, str]
+    data: dict[str, str]
+    started: dict[str, Started]
+    outdated: list[str]
+    built: dict[str, list[str]]
+
+
+class ServiceContainer(NamedTuple):
+    """A container of a service. ``has_finished`` means that it has done a short job, and ended by itself."""
+
+    project: str
+    service: str
+    name: str
+    id: str
+    state: str
+    status: str = ""
+    image: str = ""
+    image_id: str = ""
+    ports: str = ""
+    has_volume: bool = False
+    has_finished: bool = False
+
+    @property
+    def is_running(self) -> bool:
+        return self.state == "running"
+
+    @property
+    def is_ready(self) -> bool:
+        return self.is_running and not self.status.endswith(("(unhealthy)", "starting)"))
+
+
+def make_empty_record() -> ProjectRecord:
+    placement = Placement(serial=0, services={}, jobs=[], stateful=[], is_down=False)
+    return ProjectRecord(
+        version=FORMAT_VERSION,
+        placement=placement,
+        host="",
+        folder="",
+        pins={},
+        data={},
+        started={},
+        outdated=[],
+        built={},
+    )
+
+
+def is_within(path: str, folder: str) -> bool:
+    return path == folder or path.startswith(f"{folder}/")
+
+
+def locate_mount(record: ProjectRecord, source: str) -> str:
+    """Return the host's path for a mount's source: a path relative to the project, to ~, or an absolute
+    one."""
+    for pinned, target in sorted(record["pins"].items(), reverse=True):
+        if is_within(source, pinned):
+            return target + source[len(pinned) :]
+    base = record["folder"] if is_within(source, "..") else record["pins"].get(".", record["folder"])
+    return os.path.normpath(os.path.join(base, source))
+
+
+def find_misplacements(
+    placement: Placement, host: str, containers: Sequence[ServiceContainer]
+) -> Iterator[tuple[str, str, str]]:
+    """Yield the check, the service and the problem wherever a host's containers contradict the placement."""
+    for service, hosts in placement["services"].items():
+        own = [container for container in containers if container.service == service]
+        if host not in hosts:
+            if any(c.is_running and (c.has_volume or service in placement["stateful"]) for c in own):
+                yield MISPLACED, service, f"runs here with its own data, and is placed on {', '.join(hosts)}"
+        elif not (
+            placement["is_down"]
+            or service in placement["jobs"]
+            or any(c.is_running or c.has_finished for c in own)
+        ):
+            yield NOT_RUNNING, service, "is placed here, and does not run"
+
+
+def is_host_path(key: str) -> bool:
+    """Return whether some data is at a path of the host, outside the project."""
+    return key.startswith(("path:/", "path:~"))
+
+
+def make_volume_name(project: str, key: str) -> str:
+    """Return the name that an anonymous volume gets when it moves."""
+    return f"{project}_{key.split(':')[1]}_{zlib.crc32(key.encode()):08x}"

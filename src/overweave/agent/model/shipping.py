@@ -1,0 +1,37 @@
+"""The terms in which the tool and a host compare a project's files.
+
+A wanted file is [signature, mode, owner, group]. A *scope* is a mounted path, or a file that Compose reads.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Mapping
+
+FOLDER, LINK, SPECIAL = "folder", "link:", "special"
+"""Signatures. That of a regular file is the digest of its content."""
+CONTROL, READ_ONLY, WRITABLE, DATABASE, ABSENT = "control", "read-only", "writable", "database", "absent"
+"""The kinds of scopes. A DATABASE is left alone once a container has written in it, and an ABSENT one
+always."""
+WRITE, DELETE, KEEP, RECORD = "write", "delete", "keep", "record"
+
+
+def list_scopes(path: str, scopes: Container[str]) -> list[str]:
+    """Return the scopes that contain a path, the outermost first."""
+    parts = path.split("/")
+    return [scope for count in range(2, len(parts) + 1) if (scope := "/".join(parts[:count])) in scopes]
+
+
+def find_affected(
+    actions: Mapping[str, str], scopes: dict[str, str], users: dict[str, list[str]]
+) -> set[str]:
+    """Return the services that see a changed file. Compose's own files count only if mounted by name."""
+    changed = (path for path, action in actions.items() if action in (WRITE, DELETE))
+    seen = {
+        scope
+        for path in changed
+        for scope in ([path] if scopes.get(path) == CONTROL else list_scopes(path, users))
+    }
+    return {service for scope in seen for service in users.get(scope, ())}

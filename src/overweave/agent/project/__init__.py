@@ -1,0 +1,1 @@
+"""The hosts' part of `up`, `ps`, `logs`, `exec` and `down`."""

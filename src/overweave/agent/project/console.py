@@ -1,0 +1,67 @@
+"""Connects `docker exec` or `docker compose logs` to the user's terminal, and ends it when the tool goes."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+import os
+import select
+import signal
+import struct
+import termios
+import threading
+from subprocess import PIPE
+from typing import Any
+
+from .frames import CHUNK_BYTES, DATA, END, ERRORS, RESIZE, read_frame, send_frame
+from .project import HostProject, start_program, stop_program
+
+
+def attach_docker(project: HostProject, words: list[str], size: list[int] | None, variables: str = "") -> int:
+    """Run `docker` with these words, and return its exit code. With a ``size``, it gets a terminal.
+
+    ``variables`` are the lines of an env file, which keeps them out of the list of processes.
+    """
+    if variables:
+        os.write(file := os.memfd_create("variables"), os.fsencode(variables))
+        words.insert(1, f"--env-file=/proc/{os.getpid()}/fd/{file}")
+    terminal, inner = os.openpty() if size else (0, PIPE)
+    if size:
+        _resize_terminal(terminal, size)
+    with start_program("", "docker", *words, stdin=inner, stdout=inner, stderr=inner) as process:
+        if size:
+            os.close(inner)
+        threading.Thread(target=_pass_input, args=(process, terminal), daemon=True).start()
+        kinds = {terminal: DATA} if size else {process.stdout.fileno(): DATA, process.stderr.fileno(): ERRORS}
+        while kinds:
+            for descriptor in select.select(list(kinds), [], [])[0]:
+                chunk = b""
+                # A terminal ends with an error.
+                with contextlib.suppress(OSError):
+                    chunk = os.read(descriptor, CHUNK_BYTES)
+                if chunk:
+                    send_frame(kinds[descriptor], chunk)
+                else:
+                    del kinds[descriptor]
+    return int(process.returncode if process.returncode >= 0 else 128 - process.returncode)
+
+
+def _resize_terminal(terminal: int, size: list[int]) -> None:
+    columns, rows = size
+    fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("4H", rows, columns, 0, 0))
+
+
+def _pass_input(process: Any, terminal: int) -> None:
+    with contextlib.suppress(EOFError):
+        while True:
+            kind, data = read_frame()
+            with contextlib.suppress(OSError, ValueError):
+                if kind == RESIZE:
+                    _resize_terminal(terminal, json.loads(data))
+                    process.send_signal(signal.SIGWINCH)
+                elif kind == END and not terminal:
+                    process.stdin.close()
+                while kind == DATA and data:
+                    data = data[os.write(terminal or process.stdin.fileno(), data) :]
+    stop_program(process)

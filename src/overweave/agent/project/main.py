@@ -1,0 +1,58 @@
+"""Carries out one request on a project: the name of a function, the project's name, and keyword arguments."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from typing import Any
+
+from .console import attach_docker
+from .data import clear_place, measure_data, receive_data, require_room, send_data
+from .files import compare_files, copy_files, delete_unused_files
+from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
+from .images import build_images, pull_image, receive_image, send_image, verify_files
+from .inspection import inspect_project, survey_projects
+from .project import HostProject, create_root, lock_records
+from .services import await_services, remove_services, remove_volumes, start_services, stop_services
+
+
+def update_record(project: HostProject, fields: Any) -> None:
+    project.record.update(fields)
+    project.save_record()
+
+
+UNLOCKED: tuple[Any, ...] = (attach_docker, survey_projects, send_data, send_image, measure_data, pull_image)
+WAITING: tuple[Any, ...] = (inspect_project, compare_files, require_room, stop_services, remove_services)
+"""These wait for an earlier run, but don't need the folder of the projects."""
+WRITING: tuple[Any, ...] = (
+    update_record,
+    verify_files,
+    build_images,
+    receive_image,
+    copy_files,
+    delete_unused_files,
+    clear_place,
+    receive_data,
+    start_services,
+    await_services,
+    remove_volumes,
+)
+
+
+def main(token: str, request: str, project: str) -> None:
+    os.umask(0o022)
+    function = next(function for function in (*UNLOCKED, *WAITING, *WRITING) if function.__name__ == request)
+    with contextlib.suppress(EOFError, BrokenPipeError):
+        arguments = json.loads(read_frame()[1])
+        try:
+            if function in WRITING:
+                create_root()
+            with contextlib.nullcontext() if function in UNLOCKED else lock_records():
+                answer = ANSWER, function(HostProject(project), **arguments)
+        except Exception as e:
+            answer = FAILED, e.args if isinstance(e, Failure) else [f"{request} failed: {e}"]
+
+        send_frame(*answer)
+    # A thread may be reading the input, and Python would abort at its end.
+    os._exit(0)

@@ -1,0 +1,172 @@
+"""A project on this host: its record, its list of shipped files, and the programs that work on it."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import grp
+import io
+import json
+import os
+import signal
+import subprocess
+import time
+from typing import TYPE_CHECKING, Any
+
+from overweave.agent.model.placement import ROOT, STATE_FOLDER, make_empty_record
+from overweave.agent.runtime.engine import SOCKET, EngineClient
+
+from .frames import CHUNK_BYTES, DATA, END, NOTE, Failure, read_chunks, send_frame
+from .state import get_label, list_entries, read_records
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterator
+
+ENGINE_SECONDS = 120
+OUTPUT_LINES = 15
+ENVIRONMENT = {
+    "PATH": os.environ.get("PATH", os.defpath),
+    "HOME": os.path.expanduser("~root"),
+    "DOCKER_HOST": f"unix://{SOCKET}",
+    "COMPOSE_IGNORE_ORPHANS": "1",
+    "COMPOSE_REMOVE_ORPHANS": "0",
+    # With them, each build gives another image.
+    "BUILDX_NO_DEFAULT_ATTESTATIONS": "1",
+}
+"""Little else, because the environment outranks a project's .env."""
+
+
+class HostProject:
+    """``manifest`` has the content's digest and the mode of each file that was shipped, by path."""
+
+    def __init__(self, name: str) -> None:
+        self.name, self.engine = name, EngineClient(ENGINE_SECONDS)
+        self.record = read_records().get(name) or make_empty_record()
+        self.manifest: dict[str, list[Any]] = {}
+        with contextlib.suppress(FileNotFoundError), open(f"{STATE_FOLDER}/{name}.files", "rb") as file:
+            self.manifest = json.load(file)
+
+    def save_record(self) -> None:
+        _write_durably(f"{STATE_FOLDER}/{self.name}.json", self.record)
+
+    def save_manifest(self) -> None:
+        _write_durably(f"{STATE_FOLDER}/{self.name}.files", self.manifest)
+
+    def list_entries(self, services: Container[str]) -> list[Any]:
+        return [e for e in list_entries(self.engine, self.name) if get_label(e, "service") in services]
+
+
+def get_login_home() -> str:
+    return os.path.expanduser(f"~{os.environ.get('SUDO_USER', 'root')}")
+
+
+def get_docker_group() -> int:
+    """Return the group whose members may use the engine, and so can read every secret anyway."""
+    try:
+        return grp.getgrnam("docker").gr_gid
+    except KeyError:
+        return 0
+
+
+def create_root() -> None:
+    """Create the folder of all projects. Its mode protects the files that containers' users must read."""
+    os.makedirs(ROOT, 0o750, exist_ok=True)
+    if not os.path.isdir(STATE_FOLDER):
+        if set(os.listdir(ROOT)) - {"lost+found"}:
+            raise Failure(f"{ROOT} has files that are not Overweave's, and is needed for projects")
+        os.chown(ROOT, 0, get_docker_group())
+        os.chmod(ROOT, 0o750)  # noqa: S103
+        os.mkdir(STATE_FOLDER, 0o700)
+
+
+@contextlib.contextmanager
+def lock_records() -> Iterator[None]:
+    """Lock the records, if the host has any. A run that lost its connection may still be at work."""
+    with contextlib.ExitStack() as stack:
+        if os.path.isdir(STATE_FOLDER):
+            stack.callback(os.close, descriptor := os.open(STATE_FOLDER, os.O_RDONLY))
+            try:
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                send_frame(NOTE, "waiting until an earlier run has ended its step")
+                fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+
+
+def _write_durably(path: str, value: object) -> None:
+    with open(f"{path}.new", "w", encoding="ascii") as file:
+        json.dump(value, file)
+        file.flush()
+        os.fsync(file.fileno())
+    os.replace(f"{path}.new", path)
+    os.fsync(folder := os.open(STATE_FOLDER, os.O_RDONLY))
+    os.close(folder)
+
+
+@contextlib.contextmanager
+def start_program(what: str, *words: str, folder: str = "/", **streams: Any) -> Iterator[Any]:
+    """Yield a running program, and wait for it. If it fails, raise `Failure` with ``what`` and its output."""
+    with open(os.memfd_create("output"), "w+b") as output:
+        streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output, **streams}
+        with subprocess.Popen(
+            words,
+            cwd=folder,
+            env={**ENVIRONMENT, "PWD": folder},
+            bufsize=0,
+            start_new_session=True,
+            **streams,
+        ) as process:
+            try:
+                yield process
+            except BaseException:
+                stop_program(process)
+                raise
+        if process.returncode and what:
+            output.seek(max(0, output.seek(0, os.SEEK_END) - CHUNK_BYTES))
+            raise Failure(
+                what, "\n".join(output.read().decode(errors="replace").splitlines()[-OUTPUT_LINES:])
+            )
+
+
+def stop_program(process: Any) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGTERM)
+
+
+def run_program(what: str, *words: str, **options: Any) -> str:
+    """Run a program to its end, even if the tool goes away, and return its output."""
+    with start_program(what, *words, stdout=subprocess.PIPE, **options) as process:
+        return str(process.stdout.read().decode(errors="replace"))
+
+
+def run_with_progress(what: str, *words: str, folder: str = "/") -> None:
+    """Run a slow program that may be cut off, and report its latest line every few seconds."""
+    lines: list[str] = []
+    shown = time.monotonic()
+    with start_program(
+        "", *words, folder=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+    ) as process:
+        for line in filter(bytes.strip, io.BufferedReader(process.stdout)):
+            lines = [*lines, line.decode(errors="replace").rstrip()][-OUTPUT_LINES:]
+            if time.monotonic() > shown + 3:
+                shown = time.monotonic()
+                send_frame(NOTE, lines[-1])
+    if process.returncode:
+        raise Failure(what, "\n".join(lines))
+
+
+def send_output(what: str, *words: str) -> None:
+    """Run a program, and stream its output to the tool."""
+    with start_program(what, *words, stdout=subprocess.PIPE) as process:
+        output = io.BufferedReader(process.stdout)
+        while chunk := output.read(CHUNK_BYTES):
+            send_frame(DATA, chunk)
+    send_frame(END)
+
+
+def receive_input(what: str, *words: str) -> None:
+    """Run a program with the tool's stream as its input."""
+    with start_program(what, *words, stdin=subprocess.PIPE) as process, contextlib.suppress(
+        BrokenPipeError
+    ), io.BufferedWriter(process.stdin) as stream:
+        stream.writelines(read_chunks())

@@ -1,0 +1,118 @@
+"""Reads a host's records of projects, and their containers. The monitor uses this, too."""
+
+from __future__ import annotations
+
+import json
+import os
+from typing import TYPE_CHECKING, Any
+
+from overweave.agent.model.placement import (
+    FORMAT_VERSION,
+    NOT_RUNNING,
+    STATE_FOLDER,
+    ProjectRecord,
+    ServiceContainer,
+    find_misplacements,
+)
+from overweave.agent.runtime.engine import EngineClient
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+LABEL = "com.docker.compose."
+MAX_JOB_SECONDS = 600
+
+
+def read_records() -> dict[str, ProjectRecord]:
+    """Return the host's records by project. Raises `ValueError` for one that can't be read."""
+    records = {}
+    for name in sorted(os.listdir(STATE_FOLDER)) if os.path.isdir(STATE_FOLDER) else ():
+        project, suffix = os.path.splitext(name)
+        if suffix == ".json":
+            try:
+                with open(f"{STATE_FOLDER}/{name}", "rb") as file:
+                    records[project] = json.load(file)
+                if records[project]["version"] != FORMAT_VERSION:
+                    raise ValueError("a newer Overweave has written it")
+            except (OSError, ValueError, LookupError, TypeError) as e:
+                raise ValueError(f"{STATE_FOLDER}/{name} can't be read: {e}") from e
+    return records
+
+
+def get_label(entry: Any, name: str) -> str:
+    return str((entry.get("Labels") or {}).get(LABEL + name, ""))
+
+
+def list_entries(engine: EngineClient, project: str = "") -> list[Any]:
+    """Return the engine's entries for the containers of one project's services, or of all."""
+    entries = engine.get("/containers/json?all=1")
+    return [
+        e for e in entries if get_label(e, "oneoff") == "False" and project in ("", get_label(e, "project"))
+    ]
+
+
+def get_name(entry: Any) -> str:
+    return str(min(entry["Names"], key=lambda name: name.count("/")).lstrip("/"))
+
+
+def describe_container(engine: EngineClient, entry: Any) -> ServiceContainer:
+    ports = {
+        f"{p['PublicPort']}->{p['PrivatePort']}/{p['Type']}"
+        for p in entry["Ports"] or ()
+        if p.get("PublicPort")
+    }
+    return ServiceContainer(
+        get_label(entry, "project"),
+        get_label(entry, "service"),
+        get_name(entry),
+        entry["Id"],
+        entry["State"],
+        entry["Status"],
+        entry["Image"],
+        entry["ImageID"],
+        ", ".join(sorted(ports)),
+        any(mount["Type"] == "volume" and mount["RW"] for mount in entry["Mounts"] or ()),
+        entry["Status"].startswith("Exited (0)")
+        and _has_finished(engine.get(f"/containers/{entry['Id']}/json")),
+    )
+
+
+def parse_time(text: str) -> float:
+    """Return a time of the engine, which is in UTC, in seconds since the epoch."""
+    # Imported late: a monitor seldom needs it.
+    from datetime import datetime
+
+    return datetime.fromisoformat(f"{text[:19]}+00:00").timestamp() + float(f"0{text[19:-1]}")
+
+
+def _has_finished(container: Any) -> bool:
+    """Tell a job from a server that was stopped, which exits with 0, too."""
+    if not container or container["State"].get("Health"):
+        return False
+    started, ended = (parse_time(container["State"][key]) for key in ("StartedAt", "FinishedAt"))
+    try:
+        # The API does not have this field.
+        with open(
+            f"{os.path.dirname(container['HostnamePath'])}/../{container['Id']}/config.v2.json", "rb"
+        ) as file:
+            was_stopped = json.load(file)["HasBeenManuallyStopped"]
+        may_be_shutdown = container["Config"].get("ExposedPorts") and ended < os.path.getmtime(
+            "/run/docker.pid"
+        )
+    except (OSError, ValueError, LookupError):
+        return False
+    return ended - started < MAX_JOB_SECONDS and not was_stopped and not may_be_shutdown
+
+
+def list_misplacements(engine: EngineClient) -> Iterator[tuple[str, str, str]]:
+    """Yield the check, the container and the problem for each service that contradicts the host's records."""
+    try:
+        records = read_records()
+    except ValueError as e:
+        yield NOT_RUNNING, "", str(e)
+        return
+    entries = list_entries(engine) if records else ()
+    for project, record in records.items():
+        containers = [describe_container(engine, e) for e in entries if get_label(e, "project") == project]
+        for check, service, problem in find_misplacements(record["placement"], record["host"], containers):
+            yield check, f"{project}-{service}-1", f"service {service} {problem}"

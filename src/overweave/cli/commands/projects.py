@@ -1,0 +1,323 @@
+"""Tasks for Compose projects that run: `ps`, `logs`, `exec` and `down`."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shlex
+import signal
+import sys
+import threading
+from collections.abc import Iterator, Sequence
+from functools import partial
+from queue import SimpleQueue
+
+from invoke.exceptions import Exit
+from rich.text import Text
+
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.fleet import find_host
+from overweave.cli.execution.options import CHANGING_NETWORK, HOSTS, READING, Options
+from overweave.cli.execution.projects import PROJECT_HELP, choose_sources
+from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.report import data
+from overweave.cli.report.projects import format_log_lines, list_rows, render_rows
+from overweave.cli.report.serialise import build_json_report
+from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
+from overweave.core.grouping import group_by_key
+from overweave.core.wording import join_first_items
+from overweave.inventory.compose.read import read_project_name
+from overweave.projects.console import run_in_container, stream_logs
+from overweave.projects.facts import States, find_placement, survey_fleet
+from overweave.remote.steps import make_plan
+
+SERVICE_HELP = {"service": "only this service; names may also follow the task without the option"}
+
+
+def _find_projects(
+    run: TaskRun, files: list[str] | None, name: str, services: Sequence[str] = (), *, guesses: bool = True
+) -> dict[str, States]:
+    """Return the command's projects on the hosts. If it has none and ``guesses``, take all that `up`
+    started."""
+    session = run.session
+    names = [name] if name else [read_project_name(source) for source in choose_sources(session.fleet, files)]
+    found, errors = survey_fleet(session)
+    if len(errors) == len(session.hosts):
+        raise FleetError(list(errors.values()))
+    session.leave_out(errors)
+    if (name and name not in found and guesses) or not (names or guesses):
+        hint = f"--project takes one of {', '.join(found)}" if found else "`fab up` starts one"
+        raise UsageError(f"the hosts have no project {name!r}" if name else "no project is named", hint=hint)
+    projects = {
+        key: states
+        for key, states in found.items()
+        if key in names or (not names and find_placement(states)["serial"])
+    }
+    known = sorted({row.service for row in list_rows(projects)})
+    for service in (service for service in services if service not in known):
+        raise UsageError(
+            f"there is no service {service!r}",
+            hint=f"take one of {join_first_items(known, 30)}" if known else "`fab up` starts the project",
+        )
+    return projects
+
+
+def _warn_of_silent_hosts(run: TaskRun) -> None:
+    for host, reason, _ in run.session.not_asked.list_reasons() if run.session.not_asked else ():
+        print(f"{host} was not asked: {reason}", file=sys.stderr)
+
+
+@contextlib.contextmanager
+def _end_with_reader() -> Iterator[None]:
+    """End quietly if the output's reader does, as `head` does."""
+    try:
+        yield
+    except BrokenPipeError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        raise Exit(code=128 + signal.SIGPIPE) from None
+
+
+@cluster_task(
+    section=Section.INSPECT, read_only=True, iterable=["compose", "service"], help=PROJECT_HELP | SERVICE_HELP
+)
+def ps(
+    c: FleetContext,
+    options: Options = READING,
+    compose: list[str] | None = None,
+    project: str = "",
+    service: list[str] | None = None,
+) -> None:
+    """
+    List a project's containers on all hosts.
+
+    Also shows stopped containers, and the placed services that have none. Without a project in the inventory
+    or the current folder, it lists all that `fab up` has started.
+
+    Example: fab ps
+    """
+    with start_run(c, options, skip_unreachable=True) as run:
+        rows = [
+            row
+            for row in list_rows(_find_projects(run, compose, project, service or ()))
+            if not service or row.service in service
+        ]
+        run.show(render_rows(rows), build_json_report("ps", containers=[row._asdict() for row in rows]))
+
+
+@cluster_task(
+    section=Section.INSPECT,
+    read_only=True,
+    iterable=["compose", "service"],
+    help=PROJECT_HELP
+    | SERVICE_HELP
+    | {
+        "follow": "keep printing new lines; also -f",
+        "tail": "only so many of each container's last lines; also -n",
+        "since": "only lines since this time, as in 10m or 2027-01-31T12:00:00Z",
+        "timestamps": "show the time of each line; also -t",
+    },
+)
+def logs(
+    c: FleetContext,
+    options: Options = HOSTS,
+    compose: list[str] | None = None,
+    project: str = "",
+    service: list[str] | None = None,
+    follow: bool = False,
+    tail: str = "all",
+    since: str = "",
+    timestamps: bool = False,
+) -> None:
+    """
+    Print the logs of a project's services on all hosts.
+
+    Each line begins with its host and its container.
+
+    Example: fab logs -f api
+    """
+    words = [
+        f"--tail={tail}",
+        f"--since={since}",
+        *["--follow"] * follow,
+        *["--timestamps"] * timestamps,
+        "--",
+    ]
+    with start_run(c, options, skip_unreachable=True) as run, _end_with_reader():
+        session, rows = run.session, list_rows(_find_projects(run, compose, project, service or ()))
+        _warn_of_silent_hosts(run)
+        sources = group_by_key(
+            ((row.host, row.project), row.service)
+            for row in rows
+            if row.name and (not service or row.service in service)
+        )
+        width, lock = max((len(host) for host, _ in sources), default=0), threading.Lock()
+        has_several = len({name for _, name in sources}) > 1
+
+        def print_lines(prefix: str, lines: list[str]) -> None:
+            with lock:
+                print(format_log_lines(prefix, lines), end="", flush=True)
+
+        ended: SimpleQueue[Exception | None] = SimpleQueue()
+
+        def follow_host(host: str, name: str) -> None:
+            prefix = f"{host:{width}}  {f'{name} ' if has_several else ''}"
+            try:
+                stream_logs(session, host, name, [*words, *sources[host, name]], partial(print_lines, prefix))
+                ended.put(None)
+            except Exception as e:
+                ended.put(e)
+
+        # A thread for each, since none ends with --follow.
+        for source in sources:
+            threading.Thread(target=follow_host, args=source, daemon=True).start()
+        status = 0
+        for error in filter(None, (ended.get() for _ in sources)):
+            if not isinstance(error, OverweaveError):
+                raise error
+            status = max(status, error.exit_code)
+            print(f"{error.host}: {error.message}", file=sys.stderr)
+        if status:
+            raise Exit(code=status)
+
+
+@cluster_task(
+    name="exec",
+    section=Section.INSPECT,
+    iterable=["compose", "env"],
+    help=PROJECT_HELP
+    | {
+        "service": "the service in whose container the command runs",
+        "on": "the host, if the service runs on several (default: the first)",
+        "index": "which of the service's containers, counted from 1",
+        "user": "run as this user; also -u",
+        "workdir": "run in this folder; also -w",
+        "env": "set a variable, as in NAME=VALUE; also -e",
+        "no-tty": "give the command no terminal; also -T",
+    },
+)
+def exec_(
+    c: FleetContext,
+    service: str,
+    options: Options = HOSTS,
+    compose: list[str] | None = None,
+    project: str = "",
+    on: str = "",
+    index: int = 1,
+    user: str = "",
+    workdir: str = "",
+    env: list[str] | None = None,
+    no_tty: bool = False,
+) -> None:
+    """
+    Run a command in a service's container.
+
+    The command gets your terminal or your standard input, and its exit code is that of the task.
+
+    Example: fab exec db -- psql
+    """
+    if not (command := shlex.split(c.remainder)):
+        raise UsageError("no command is given", hint=f"as in `fab exec {shlex.quote(service)} -- sh`")
+    with start_run(c, options, skip_unreachable=True) as run, _end_with_reader():
+        host = found.name if (found := find_host(run.session.fleet, on)) else on
+        rows = [
+            row
+            for row in list_rows(_find_projects(run, compose, project, [service]))
+            if row.service == service
+        ]
+        if len(owners := sorted({row.project for row in rows})) > 1:
+            raise UsageError(
+                f"several projects have a service {service}",
+                hint=f"--project takes one of {', '.join(owners)}",
+            )
+        running = [
+            row for row in rows if row.state == "running" and (row.host == host if host else row.placed)
+        ]
+        if not 0 < index <= len(running):
+            raise Refused(
+                f"service {service} has no such container running{host and f' on {host}'}",
+                hint="see `fab ps`",
+            )
+        _warn_of_silent_hosts(run)
+        # The exit code is the command's.
+        run.session.require_remaining_hosts()
+        row = running[index - 1]
+        run.progress(row.host, f"in {row.name}")
+        variables = {
+            name: value if equals else os.environ.get(name, "")
+            for name, equals, value in (word.partition("=") for word in env or ())
+        }
+        words = [f"--user={user}", f"--workdir={workdir}", row.name, *command]
+        status = run_in_container(
+            run.session,
+            row.host,
+            words,
+            variables,
+            terminal=not no_tty and sys.stdin.isatty() and sys.stdout.isatty(),
+        )
+    if status:
+        raise Exit(code=status)
+
+
+@cluster_task(
+    section=Section.CHANGE,
+    iterable=["compose"],
+    help=PROJECT_HELP
+    | {
+        "volumes": "also remove the project's volumes and the copied files; folders with data stay",
+        "networks": "also remove the project's networks",
+    },
+)
+def down(
+    c: FleetContext,
+    options: Options = CHANGING_NETWORK,
+    compose: list[str] | None = None,
+    project: str = "",
+    volumes: bool = False,
+    networks: bool = False,
+) -> None:
+    """
+    Remove a project's containers from all hosts.
+
+    Keeps its volumes, its networks and its placement, so that `fab up` starts it again as it was.
+
+    Example: fab down
+    """
+    # Imported late: the other tasks change nothing.
+    from overweave.networks.declared.run import apply_networks
+    from overweave.networks.declared.selection import NetworkSelection
+    from overweave.overlay.changes import apply_plan
+    from overweave.overlay.gather import gather_facts
+    from overweave.projects.down import plan_down
+
+    with start_run(c, options, skip_unreachable=True) as run:
+        session, projects = run.session, _find_projects(run, compose, project, guesses=False)
+        if session.not_asked and (volumes or networks):
+            raise Refused("--volumes and --networks need all hosts", hint="leave them out for now")
+        names = (
+            (project,) if project else tuple(map(read_project_name, choose_sources(session.fleet, compose)))
+        )
+        plan = make_plan(
+            *(
+                stage
+                for name, states in projects.items()
+                for stage in plan_down(name, states, volumes=volumes)
+            )
+        )
+        removed = " and ".join(["containers", *["volumes"] * volumes, *["networks"] * networks])
+        question = f"The {removed} of {', '.join(names)} are removed."
+        if not run.confirm_plan(plan or networks, question, run.render_plan(plan), data.plan(plan)):
+            return
+        run.gather(gather_facts)
+        apply_plan(session, plan)
+        if networks:
+            selection = NetworkSelection(listed=False, removed=names)
+            plan = make_plan(
+                *plan.stages,
+                *apply_networks(
+                    session, replaces=False, before=lambda _: None, selection=selection
+                ).first.plan.stages,
+            )
+        run.show(
+            Text(f"removed the {removed} of {', '.join(names)}"),
+            build_json_report("down", **data.applied_plan_to_json(plan, None, run.progress.seconds)),
+        )

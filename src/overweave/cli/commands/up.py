@@ -1,0 +1,218 @@
+"""The task that runs Compose projects across the hosts."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from rich.console import Group
+
+from overweave.cli.execution import fleet
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.inventory_file import DEFAULT_INVENTORY
+from overweave.cli.execution.options import Options, exit_unless
+from overweave.cli.execution.projects import PROJECT_HELP, choose_sources
+from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.session import Progress, confirm, load_task_fleet, prompt_yes_no
+from overweave.cli.report import data, text
+from overweave.cli.report.check import check_data, check_text
+from overweave.cli.report.projects import placements_to_json, render_placements
+from overweave.cli.report.serialise import build_json_report
+from overweave.core.compose import ComposeSource
+from overweave.core.errors import UsageError
+from overweave.core.files import write_atomically
+from overweave.core.model import Fleet
+from overweave.core.wording import join_first_items
+from overweave.hosts.deployment import preview_further_networks
+from overweave.inventory.compose.read import read_projects
+from overweave.overlay import deploy
+from overweave.overlay.check.run import check_projects
+from overweave.projects.check import check_placements
+from overweave.projects.model import Bundle
+from overweave.projects.placement import parse_places
+from overweave.projects.plan import UpOptions
+from overweave.projects.read import read_bundle
+from overweave.projects.steps import ServiceStep
+from overweave.projects.up import UpPlan, plan_up, run_up
+from overweave.remote.steps import Plan
+
+from .overlay import PLAN_OPTIONS, asking
+
+UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes")
+
+
+@cluster_task(
+    section=Section.START,
+    featured=3,
+    iterable=["compose", "place"],
+    help=PROJECT_HELP
+    | {
+        "place": "the hosts of a service, as in api=web1,web2 or PROJECT/api=web1; repeat it for more "
+        "services",
+        "move-data": "stop a service that changes its host, and copy its volumes and folders; the source "
+        "stays",
+        "leave-data": "let a service change its host without the data that is not moved",
+        "pull": "pull all images again, and build with the newest base images",
+        "remove-orphans": "remove the containers of services that are no longer active in the files",
+        "timeout": "how many seconds a health check or a job may take (default: 600)",
+        "save-inventory": f"write the hosts and projects to {DEFAULT_INVENTORY}, without asking",
+        "yes": "don't ask before containers restart or stop",
+    },
+)
+def up(
+    c: FleetContext,
+    options: Options = UP_OPTIONS,
+    compose: list[str] | None = None,
+    project: str = "",
+    place: list[str] | None = None,
+    move_data: bool = False,
+    leave_data: bool = False,
+    pull: bool = False,
+    remove_orphans: bool = False,
+    timeout: float = 600.0,
+    save_inventory: bool = False,
+) -> None:
+    """
+    Run a Compose project across the hosts.
+
+    Takes the projects of --compose, of the inventory, or of the current folder. Deploys the networks, copies
+    what the services use, and has each host's Compose start them in the order of depends_on. Then checks the
+    project. A second run updates only what has changed, host by host.
+
+    A service without --place stays where it is. A new one goes with the services that it is tied to, or else
+    to the first host.
+
+    Example: fab up -H web1,web2,db1 --place db=db1 --place api=web1,web2
+    """
+    progress = Progress()
+    wanted = load_task_fleet(c, options.inventory, progress)
+    if save_inventory and (
+        fleet.read_inventory(c.host_names, options.inventory).fleet or DEFAULT_INVENTORY.exists()
+    ):
+        progress("", "warning: there is an inventory already, so none is written")
+    progress("", "reading the Compose files")
+    sources, bundles = _read_bundles(wanted, compose, project)
+    wishes = parse_places(place or (), bundles, wanted)
+    for source, bundle in zip(sources, bundles, strict=True):
+        listed, given = dict(source.place), wishes[bundle.name]
+        for name in (name for name in given if {*listed.get(name, given[name])} != {*given[name]}):
+            progress("", f"warning: the inventory places {name} elsewhere, and the next run goes by that")
+        wishes[bundle.name] = {**listed, **given}
+    with start_run(c, options, progress) as run:
+        session, summaries = run.session, run.note_projects(tuple(bundle.summary for bundle in bundles))
+        make_plan = partial(
+            plan_up, session, bundles, wishes, UpOptions(move_data, leave_data, pull, remove_orphans, timeout)
+        )
+        if options.dry_run:
+            planned, replaces = make_plan(), options.replace_network
+            checked, facts = deploy.run_preflight(session, replace_network=replaces)
+            main = deploy.build_deployment_plan(session, facts, replace_network=replaces, checked=checked)
+            further = preview_further_networks(session, summaries, replace_network=replaces or planned.adopts)
+            plan = Plan(main.stages + further.stages + planned.plan.stages)
+            run.show(
+                Group(run.render_plan(plan), *render_placements(planned.projects)),
+                data.plan(plan, placements=placements_to_json(planned.projects)),
+            )
+            return
+        planned, plan, proof = run_up(
+            session, bundles, make_plan, _confirm_once(run), replace_network=options.replace_network
+        )
+        report = partial(
+            build_json_report,
+            "up",
+            placements=placements_to_json(planned.projects),
+            **data.applied_plan_to_json(plan, proof, progress.seconds),
+        )
+        if proof and proof.failed:
+            run.show(text.render_proof(proof), report(check=None))
+            progress("", f"{proof.summary}; no service was started")
+            exit_unless(False)
+        names = [bundle.name for bundle in bundles]
+        verdict = check_projects(session, names, partial(check_placements, session, names))
+        run.show(check_text.render_verdict(verdict), report(check=check_data.verdict_to_json(verdict)))
+    if not fleet.read_inventory(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config).fleet:
+        _offer_inventory(run, sources, save=save_inventory)
+    exit_unless(verdict.healthy)
+
+
+def _read_bundles(
+    wanted: Fleet, files: list[str] | None, name: str
+) -> tuple[list[ComposeSource], list[Bundle]]:
+    """Read the command's projects. ``name`` chooses one of the inventory's, or names any other."""
+    chosen = choose_sources(wanted, files) or [ComposeSource(Path.cwd())]
+    sources = list(
+        dict.fromkeys(
+            source if source in wanted.compose else replace(source, project=name) for source in chosen
+        )
+    )
+    summaries = read_projects(sources, wanted.names)
+    if len(summaries) < len(sources):
+        raise UsageError(
+            "a project is named twice", hint="give each once, or give it another `project:` in the inventory"
+        )
+    pairs = [
+        (source, summary)
+        for source, summary in zip(sources, summaries, strict=True)
+        if name in ("", summary.name)
+    ]
+    if not pairs:
+        raise UsageError(
+            f"the inventory has no project {name!r}",
+            hint=f"it has {', '.join(summary.name for summary in summaries)}",
+        )
+    return [source for source, _ in pairs], [read_bundle(*pair) for pair in pairs]
+
+
+def _confirm_once(run: TaskRun) -> Callable[[UpPlan, Plan], None]:
+    """Return a callback that shows the first plan. Of later ones, it asks only about new interruptions."""
+    seen: set[tuple[str, str]] = set()
+    shown: list[object] = []
+
+    def confirm_new_steps(planned: UpPlan, plan: Plan) -> None:
+        stages = (
+            replace(stage, steps=tuple(s for s in stage.steps if (s.host, str(s)) not in seen))
+            for stage in plan.stages
+        )
+        new = Plan(tuple(stage for stage in stages if stage.steps))
+        seen.update((step.host, str(step)) for step in plan.steps)
+        if (places := [project.places for project in planned.projects]) not in shown or any(
+            step.restarts or step.destructive for step in new.steps
+        ):
+            shown.append(places)
+            run.print(Group(run.render_plan(new), *render_placements(planned.projects)))
+        asking(run.session, yes=run.options.yes, stderr=run.files.on_stdout, prints=False)(new)
+        if stopped := [
+            f"{name} on {step.host}"
+            for step in new.steps
+            if isinstance(step, ServiceStep)
+            for name in step.restarts
+        ]:
+            confirm(f"These may restart or stop: {join_first_items(stopped, 30)}.", yes=run.options.yes)
+
+    return confirm_new_steps
+
+
+def _offer_inventory(run: TaskRun, sources: Sequence[ComposeSource], *, save: bool) -> None:
+    """Write an inventory if the user wants one. It needs no placement, because the hosts have that."""
+    path, session = DEFAULT_INVENTORY, run.session
+    if os.path.lexists(path):
+        return
+    benefit = f"{path}, so that later commands here need no options"
+    if not save and (run.options.yes or not sys.stdin.isatty()):
+        run.progress("", f"next: --save-inventory writes {benefit}")
+    elif save or prompt_yes_no(f"Write {benefit}?"):
+        from overweave.cli.report.new_inventory import format_new_inventory, format_projects
+
+        try:
+            write_atomically(
+                path,
+                format_new_inventory(session.wanted, session.fleet, session.found)
+                + format_projects(sources, path.parent),
+            )
+        except OSError as e:
+            raise UsageError(f"{path}: {e.strerror}", hint="`fab init --to FILE` writes another file") from e
+        run.progress("", f"wrote {path}; next: `fab ps`")

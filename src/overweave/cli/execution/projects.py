@@ -1,0 +1,37 @@
+"""Chooses the Compose projects of a command."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+from overweave.core.compose import ComposeSource
+from overweave.core.model import Fleet
+from overweave.inventory.compose.read import DEFAULT_FILES
+
+PROJECT_HELP = {
+    "compose": "the project's Compose file or folder, or FILE:OVERRIDE; repeat the option for more projects",
+    "project": "the project's name, as with Compose's -p",
+}
+
+
+def choose_sources(fleet: Fleet, files: Sequence[str] | None) -> list[ComposeSource]:
+    """Return the projects of --compose, else the inventory's, else that of the current folder, if any.
+
+    A file that the inventory lists has the settings from there.
+    """
+    sources: list[ComposeSource] = []
+    for given in map(ComposeSource.parse, [files] if isinstance(files, str) else files or ()):
+        sources += [
+            listed
+            for listed in fleet.compose
+            if _find_file(listed) == _find_file(given) and not given.overrides
+        ] or [given]
+    here = ComposeSource(Path.cwd())
+    is_project = _find_file(here).is_file() or "COMPOSE_FILE" in os.environ
+    return sources or list(fleet.compose) or ([here] if is_project else [])
+
+
+def _find_file(source: ComposeSource) -> Path:
+    return next(filter(Path.is_file, (source.file / name for name in DEFAULT_FILES)), source.file).resolve()

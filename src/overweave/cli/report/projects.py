@@ -1,0 +1,111 @@
+"""What `up`, `ps` and `logs` print."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from rich.console import RenderableType
+from rich.text import Text
+
+from overweave.core.printable import to_safe_line, to_safe_text
+from overweave.projects.facts import States, find_placement
+
+from .serialise import JsonObject
+from .terminal import create_plain_table
+
+if TYPE_CHECKING:
+    from overweave.projects.plan import ProjectPlan
+
+STYLE_CODES = re.compile(r"\x1b\[[0-9;]*[mK]")
+
+
+class Row(NamedTuple):
+    """A container, or a placed service without one. ``placed`` is False if it belongs on another host."""
+
+    project: str
+    service: str
+    host: str
+    state: str
+    status: str
+    name: str = ""
+    image: str = ""
+    ports: str = ""
+    placed: bool = True
+
+
+def list_rows(projects: Mapping[str, States]) -> list[Row]:
+    rows: list[Row] = []
+    for name, states in projects.items():
+        placement = find_placement(states)
+        for host, state in states.items():
+            rows += (
+                Row(
+                    name,
+                    c.service,
+                    host,
+                    c.state,
+                    c.status,
+                    c.name,
+                    c.image,
+                    c.ports,
+                    host in placement["services"].get(c.service, [host]),
+                )
+                for c in sorted(state.containers)
+            )
+        for service, hosts in placement["services"].items():
+            for host in (
+                host for host in hosts if host not in states or not states[host].list_containers(service)
+            ):
+                word = "unknown" if host not in states else "down" if placement["is_down"] else "missing"
+                rows.append(Row(name, service, host, word, word))
+    return sorted(rows, key=lambda row: (row.project, row.service))
+
+
+def render_rows(rows: Sequence[Row]) -> RenderableType:
+    if not rows:
+        return Text("no containers: `fab up` starts a project")
+    has_several = len({row.project for row in rows}) > 1
+    table = create_plain_table("service", "host", "container", "image", "status", "ports", overflow="fold")
+    for row in rows:
+        service = f"{row.project}/{row.service}" if has_several else row.service
+        status = row.status if row.placed else f"{row.status}, NOT PLACED HERE"
+        is_fine = (
+            re.match(r"Up |Exited \(0\)|down", row.status) and "unhealthy" not in row.status and row.placed
+        )
+        cells = (
+            service,
+            row.host,
+            row.name,
+            row.image.removeprefix("sha256:")[: 12 if row.image.startswith("sha256:") else None],
+            status,
+            row.ports,
+        )
+        table.add_row(*(Text(to_safe_line(cell)) for cell in cells), style="" if is_fine else "red")
+    return table
+
+
+def format_log_lines(prefix: str, lines: Sequence[str]) -> str:
+    """Return the lines behind a prefix, without the control characters that could forge another one."""
+    return to_safe_text("".join(f"{prefix}{STYLE_CODES.sub('', line)}\n" for line in lines))
+
+
+def render_placements(projects: Sequence[ProjectPlan]) -> Iterator[RenderableType]:
+    for project in projects:
+        table = create_plain_table(f"project {project.name}", "runs on", "because", overflow="fold")
+        for name, place in project.places.items():
+            table.add_row(Text(name), Text(", ".join(place.hosts)), Text(place.why, style="dim"))
+        yield from (Text(), table)
+        yield from (Text(f"warning: {to_safe_line(note)}", style="yellow") for note in project.notes)
+
+
+def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
+    return [
+        {
+            "project": project.name,
+            "services": {name: place._asdict() for name, place in project.places.items()},
+            "notes": project.notes,
+        }
+        for project in projects
+    ]

@@ -1,0 +1,81 @@
+"""Checks that services run where they were placed."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from shlex import quote
+
+from overweave.agent.model.placement import MISPLACED, NOT_RUNNING, STATE_FOLDER, find_misplacements
+from overweave.core.command import query
+from overweave.core.findings import Finding, error
+from overweave.core.printable import to_safe_line
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import describe_control_plane
+from overweave.overlay.session import Session
+
+HAS_RECORDS = query("test", "-d", STATE_FOLDER)
+
+
+def check_placements(session: Session, names: Collection[str] = ()) -> list[Finding]:
+    """Return the errors of these projects, or of all that `up` has started."""
+    if not names and not any(
+        session.each(session.hosts, lambda host: session.hosts[host].ask(HAS_RECORDS)[0].ok).all().values()
+    ):
+        return []
+    # Imported late: a fleet without projects does not wait for it.
+    from .facts import find_placement, survey_fleet
+
+    projects, errors = survey_fleet(session)
+    findings = [
+        error("placement.unmeasured", f"its services are unknown: {e.message}", host=host)
+        for host, e in errors.items()
+    ]
+    for name, states in ((name, states) for name, states in projects.items() if name in names or not names):
+        placement = find_placement(states)
+        for host, state in states.items():
+            for check, service, problem in find_misplacements(placement, host, state.containers):
+                strays = " ".join(quote(container.name) for container in state.list_containers(service))
+                fix = (
+                    f"`docker rm -f {strays}` there, which keeps its volumes"
+                    if check == MISPLACED
+                    else f"`fab up` starts it; `fab logs -p {quote(name)} {quote(service)}` has its log"
+                )
+                findings.append(_make_error(check, name, service, problem, fix, host))
+        expected = {} if placement["is_down"] else placement["services"]
+        lost = [
+            service
+            for service, hosts in expected.items()
+            if service not in placement["jobs"] and session.hosts.keys().isdisjoint(hosts)
+        ]
+        if lost and not session.not_asked and _names_all_members(session):
+            for service in lost:
+                problem = f"runs nowhere: {', '.join(expected[service])} has left the fleet"
+                findings.append(
+                    _make_error(
+                        NOT_RUNNING,
+                        name,
+                        service,
+                        problem,
+                        f"`fab up --place {quote(service)}=HOST --leave-data` starts it afresh",
+                        "",
+                    )
+                )
+    return findings
+
+
+def _names_all_members(session: Session) -> bool:
+    control_plane = describe_control_plane(gather_facts(session))
+    return not (control_plane.unnamed_engines or control_plane.down)
+
+
+def _make_error(check: str, project: str, service: str, problem: str, fix: str, host: str) -> Finding:
+    matters = "each copy has its own data, and clients reach any of them" if check == MISPLACED else ""
+    finding = error(
+        check,
+        to_safe_line(f"service {service} of project {project} {problem}"),
+        matters=matters,
+        fix=fix,
+        host=host,
+    )
+    return replace(finding, containers=(f"{project}-{service}-1",))

@@ -1,0 +1,83 @@
+"""Connects this machine's terminal to the logs of services, and to commands in their containers."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import sys
+import termios
+import threading
+import tty
+from collections.abc import Callable, Iterator, Mapping, Sequence
+
+from overweave.agent.project.frames import ANSWER, CHUNK_BYTES, DATA, END, RESIZE
+from overweave.core.errors import OverweaveError
+from overweave.overlay.session import Session
+
+from .remote import RemoteProject, Request
+
+
+def stream_logs(
+    session: Session, host: str, project: str, options: Sequence[str], show: Callable[[list[str]], None]
+) -> None:
+    """Pass the lines of `docker compose logs` on a host to ``show``."""
+    words = ("compose", "--ansi=never", "-p", project, "logs", *options)
+    with RemoteProject(project).open(session, host, "attach_docker", words=words, size=None) as request:
+        rests: dict[str, bytes] = {}
+        while (frame := request.receive())[0] != ANSWER:
+            kind, data = frame
+            *lines, rests[kind] = (rests.get(kind, b"") + data).split(b"\n")
+            if len(rests[kind]) > CHUNK_BYTES:
+                lines.append(rests.pop(kind))
+            show([line.decode(errors="replace").rstrip("\r") for line in lines])
+    if frame[1] != b"0":
+        raise OverweaveError("`docker compose logs` has failed", host=host, hint="its message is above")
+
+
+def run_in_container(
+    session: Session, host: str, words: Sequence[str], variables: Mapping[str, str], *, terminal: bool
+) -> int:
+    """Run `docker exec` with this program's input and output, and return its exit code."""
+    size = os.get_terminal_size() if terminal else None
+    with (
+        RemoteProject("").open(
+            session,
+            host,
+            "attach_docker",
+            words=("exec", "-it" if terminal else "-i", *words),
+            size=size,
+            variables="".join(f"{name}={value}\n" for name, value in variables.items()),
+        ) as request,
+        _hand_over_terminal(request) if terminal else contextlib.nullcontext(),
+    ):
+        threading.Thread(target=_pass_input, args=(request,), daemon=True).start()
+        while (frame := request.receive())[0] != ANSWER:
+            stream = sys.stdout.buffer if frame[0] == DATA else sys.stderr.buffer
+            stream.write(frame[1])
+            stream.flush()
+    return int(frame[1])
+
+
+def _pass_input(request: Request) -> None:
+    with contextlib.suppress(OSError):
+        while (chunk := os.read(0, CHUNK_BYTES)) and request.send(DATA, chunk):
+            pass
+    request.send(END)
+
+
+@contextlib.contextmanager
+def _hand_over_terminal(request: Request) -> Iterator[None]:
+    """Pass on each key and each change of the window's size."""
+
+    def send_size(*_: object) -> None:
+        # The signal may interrupt a call that holds a lock of the connection.
+        threading.Thread(target=request.send, args=(RESIZE, os.get_terminal_size()), daemon=True).start()
+
+    mode, handler = termios.tcgetattr(0), signal.signal(signal.SIGWINCH, send_size)
+    try:
+        tty.setraw(0, termios.TCSADRAIN)
+        yield
+    finally:
+        termios.tcsetattr(0, termios.TCSADRAIN, mode)
+        signal.signal(signal.SIGWINCH, handler)

@@ -1,0 +1,43 @@
+"""Plans `down`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from overweave.remote.steps import Stage
+
+from .facts import States, find_placement
+from .remote import RemoteProject
+from .steps import RecordPlacement, RemoveProjectVolumes, RemoveServices
+
+
+def plan_down(name: str, states: States, *, volumes: bool) -> Iterator[Stage]:
+    """Yield the stages that remove a project's containers, in the reverse order of their start."""
+    project, placement, why = RemoteProject(name), find_placement(states), f"{name} goes down"
+    recorded = {host: state.record for host, state in states.items() if state.record["host"]}
+    if not all(record["placement"]["is_down"] for record in recorded.values()):
+        placement |= {"serial": placement["serial"] + 1, "is_down": True}
+        yield Stage(
+            "placement",
+            tuple(
+                RecordPlacement(host, why, project, {"placement": placement, "host": host, "started": {}})
+                for host in recorded
+            ),
+        )
+    found = sorted({container.service for state in states.values() for container in state.containers})
+    for service in reversed(dict.fromkeys((*placement["services"], *found))):
+        containers = {host: state.list_containers(service) for host, state in states.items()}
+        yield Stage(
+            service,
+            tuple(
+                RemoveServices(
+                    host, why, project, [service], tuple(c.name for c in own if c.is_running), volumes=volumes
+                )
+                for host, own in containers.items()
+                if own
+            ),
+        )
+    if volumes:
+        yield Stage(
+            "volumes", tuple(RemoveProjectVolumes(host, "--volumes asks for it", project) for host in states)
+        )

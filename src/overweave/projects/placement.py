@@ -1,0 +1,103 @@
+"""Chooses the hosts of each service. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from overweave.core.errors import Refused, UsageError
+from overweave.core.model import Fleet
+from overweave.core.wording import join_first_items, split_comma_list
+from overweave.inventory.hosts_option import parse_host
+
+from .facts import States, find_placement
+from .model import Bundle
+from .moves import find_holders
+
+Wishes = Mapping[str, Sequence[str]]
+"""The hosts that the user names, by service."""
+
+
+class Place(NamedTuple):
+    hosts: tuple[str, ...]
+    why: str
+
+
+def parse_places(options: Sequence[str], bundles: Sequence[Bundle], fleet: Fleet) -> dict[str, Wishes]:
+    """Return the values of --place by project. Raises `UsageError`."""
+    wishes: dict[str, dict[str, list[str]]] = {bundle.name: {} for bundle in bundles}
+    names = {host.access.address: host.name for host in fleet.hosts} | {name: name for name in fleet.names}
+    for option in options:
+        target, _, listed = option.partition("=")
+        project, _, service = target.rpartition("/")
+        owners = [b.name for b in bundles if service in b.services and project in ("", b.name)]
+        if not (hosts := split_comma_list(listed)):
+            raise UsageError(f"--place {option!r} names no host", hint="as in --place api=web1,web2")
+        if len(owners) != 1:
+            known = [f"{b.name}/{name}" if bundles[1:] else name for b in bundles for name in b.services]
+            problem = "several projects have" if owners else "there is no active service"
+            raise UsageError(
+                f"--place: {problem} {target!r}", hint=f"take one of {join_first_items(known, 30)}"
+            )
+        for host in hosts:
+            if not (name := names.get(host) or names.get(parse_host(host).name)):
+                raise UsageError(
+                    f"--place: {host!r} is no host", hint=f"take one of {join_first_items(fleet.names, 30)}"
+                )
+            wishes[owners[0]].setdefault(service, []).append(name)
+    return dict(wishes)
+
+
+def place_services(bundle: Bundle, states: States, wishes: Wishes, *, leaves_data: bool) -> dict[str, Place]:
+    """Return each service's hosts, in the order in which the services start. Raises `Refused`."""
+    recorded = find_placement(states)["services"]
+    for name in sorted(wishes.keys() - {*bundle.services, *bundle.inactive}):
+        raise UsageError(
+            f"`place:` names {name}, which is no service of {bundle.name}", hint="correct the inventory"
+        )
+    places: dict[str, Place] = {}
+    for name in bundle.services:
+        given_up = leaves_data and name in wishes
+        if absent := [
+            host
+            for host in (*wishes.get(name, ()), *(() if given_up else recorded.get(name, ())))
+            if host not in states
+        ]:
+            raise Refused(
+                f"service {name} is placed on {absent[0]}, which is not among these hosts",
+                hint=f"name all hosts. If that one is gone for good: `--place {name}=HOST --leave-data`",
+            )
+        keys = [key for key, storage in bundle.storage.items() if name in storage.services]
+        choices = {
+            "you placed it there": wishes.get(name, ()),
+            "it was placed there before": recorded.get(name, ()),
+            "it runs there": [host for host, state in states.items() if state.runs(name)],
+            "its containers are there": [
+                host for host, state in states.items() if state.list_containers(name)
+            ],
+            "its data is there": [
+                host
+                for key in keys
+                if bundle.storage[key].services == (name,) or not recorded
+                for host in find_holders(states, key, (name,))
+            ],
+        }
+        if why := next((why for why, hosts in choices.items() if hosts), ""):
+            places[name] = Place(tuple(host for host in states if host in choices[why]), why)
+    for group in bundle.summary.groups:
+        placed = sorted(
+            (name for name in group.services if name in places), key=lambda name: name not in wishes
+        )
+        hosts = places[placed[0]].hosts if placed else (next(iter(states)),)
+        if apart := [name for name in placed if places[name].hosts != hosts]:
+            raise Refused(
+                f"{placed[0]} and {apart[0]} need the same host: {'; '.join(group.reasons)}",
+                hint="place them together: "
+                + " ".join(f"--place {name}={','.join(hosts)}" for name in placed),
+            )
+        why = f"it is tied to {placed[0]}" if placed else "it is new, and that is the first host"
+        places = dict.fromkeys(group.services, Place(hosts, why)) | places
+    for name, service in bundle.services.items():
+        if service.has_fixed_address and places[name].hosts[1:]:
+            raise Refused(f"service {name} has a fixed address", hint="place it on one host")
+    return {name: places[name] for wave in bundle.waves for name in wave}

@@ -1,0 +1,158 @@
+"""Sends requests to the hosts' program for projects, and reads its answers."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import field
+from typing import Any
+
+from overweave.agent.project.frames import ANSWER, DATA, END, FAILED, NEED, NOTE, REQUEST, encode_frame
+from overweave.core.command import REDACTED
+from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, Refused
+from overweave.core.frozen import frozen
+from overweave.core.printable import to_safe_line
+from overweave.core.protocols import Writer
+from overweave.overlay.session import Session
+from overweave.remote.agent import NO_PYTHON, start_program_stream
+from overweave.remote.steps.context import StepContext
+
+from .local_files import LocalFile
+
+MAX_FRAME_BYTES = 64 << 20
+PROGRESS_SECONDS = 2
+
+
+class NoPython(Refused):
+    usual_hint = "`fab deploy-overlay` installs it"
+
+
+@frozen
+class RemoteProject:
+    """A project on the hosts. The ``secrets`` are removed from all that a host says of it."""
+
+    name: str
+    secrets: frozenset[str] = field(default=frozenset(), repr=False)
+
+    def redact(self, text: str) -> str:
+        for secret in sorted(self.secrets, key=len, reverse=True):
+            text = text.replace(secret, REDACTED)
+        return text
+
+    def open(
+        self, run: Session | StepContext, host: str, request: str, /, **arguments: object
+    ) -> contextlib.closing[Request]:
+        """Begin a request. Its arguments travel on standard input, and are in no log."""
+        opened = Request(self, run, host, request)
+        opened.send(REQUEST, arguments)
+        return contextlib.closing(opened)
+
+    def call(self, run: Session | StepContext, host: str, request: str, /, **arguments: object) -> Any:
+        """Return the answer to a request."""
+        with self.open(run, host, request, **arguments) as opened:
+            return opened.expect(ANSWER)
+
+
+class Request:
+    """One running request on a host. One thread may receive while others send."""
+
+    def __init__(self, project: RemoteProject, run: Session | StepContext, host: str, request: str) -> None:
+        self._project, self._run, self._host = project, run, host
+        writers: Mapping[str, Writer] = run.hosts if isinstance(run, Session) else run.writers
+        self._stream = start_program_stream(writers[host], "project", "-", (request, project.name), seconds=0)
+        self._buffer, self._sending = bytearray(), threading.Lock()
+        run.cancel.add_cancel_callback(self.close)
+        run.cancel.check()
+
+    def close(self) -> None:
+        with contextlib.suppress(OSError, EOFError):
+            self._stream.close()
+
+    def send(self, kind: str, payload: object = b"") -> bool:
+        """Send a message. Return False if the program has ended; `receive` then says why."""
+        with self._sending, contextlib.suppress(OSError, EOFError):
+            self._stream.sendall(encode_frame(kind, payload))
+            return True
+        return False
+
+    def receive(self) -> tuple[str, bytes]:
+        """Return the next message, other than progress. Raises the host's failure."""
+        while True:
+            kind, data = self._read_frame()
+            if kind == FAILED:
+                message, *output = self._decode(data)
+                lines = self._project.redact("".join(output)).splitlines()
+                details = "".join(f"\n    {to_safe_line(line)}" for line in lines)
+                raise OverweaveError(
+                    to_safe_line(message) + (details and f":{details}"),
+                    host=self._host,
+                    hint=CommandFailed.usual_hint,
+                )
+            if kind != NOTE:
+                return kind, data
+            self._run.progress(self._host, self._project.redact(str(self._decode(data))))
+
+    def expect(self, kind: str) -> Any:
+        """Return the value of the next message, which must be of this kind."""
+        found, data = self.receive()
+        return self._decode(data if found == kind else b"")
+
+    def read_chunks(self) -> Iterator[bytes]:
+        while (frame := self.receive())[0] == DATA:
+            yield frame[1]
+
+    def send_streams(self, streams: Iterable[Iterable[bytes]], what: str) -> None:
+        """Send each stream with its end mark, and show the progress."""
+        sent, shown = 0, self._run.clock.monotonic()
+        for chunks in streams:
+            for chunk in chunks:
+                if not self.send(DATA, chunk):
+                    self.expect(FAILED)
+                sent += len(chunk)
+                if (now := self._run.clock.monotonic()) > shown + PROGRESS_SECONDS:
+                    shown = now
+                    self._run.progress(self._host, f"{what}: {sent >> 20} MB copied")
+            self.send(END)
+
+    def send_files(self, files: Mapping[str, LocalFile]) -> None:
+        """Send those of the files that the host asks for, and wait for the request's end."""
+        self.send_streams((files[path].read_chunks() for path in self.expect(NEED) if path in files), "files")
+        self.expect(ANSWER)
+
+    def _decode(self, data: bytes) -> Any:
+        try:
+            return json.loads(data)
+        except (ValueError, RecursionError):
+            raise self._make_broken_error() from None
+
+    def _read_frame(self) -> tuple[str, bytes]:
+        self._fill_buffer(lambda: b"\n" in self._buffer or len(self._buffer) > 100)
+        if self._buffer.startswith(b"- missing python"):
+            raise NoPython(NO_PYTHON, host=self._host)
+        head = re.match(rb"([a-z]+) (\d{1,9})\n", bytes(self._buffer[:100]))
+        if not head or (end := head.end() + int(head[2])) > MAX_FRAME_BYTES:
+            raise self._make_broken_error()
+        self._fill_buffer(lambda: len(self._buffer) >= end)
+        data = bytes(self._buffer[head.end() : end])
+        del self._buffer[:end]
+        return head[1].decode(), data
+
+    def _fill_buffer(self, is_enough: Callable[[], bool]) -> None:
+        while not is_enough():
+            chunk = b""
+            with contextlib.suppress(OSError, EOFError):
+                chunk = self._stream.recv(1 << 21)
+            self._run.cancel.check()
+            if not chunk:
+                raise self._make_broken_error()
+            self._buffer += chunk
+
+    def _make_broken_error(self) -> ConnectionProblem:
+        return ConnectionProblem(
+            "its answer broke off",
+            host=self._host,
+            hint="run the same command again: it goes on from what it finds",
+        )

@@ -1,0 +1,225 @@
+"""Chooses the files for one host, and adds those that limit Compose to the host's services. Pure."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from overweave.agent.model.placement import (
+    ROOT,
+    SCRATCH_FOLDER,
+    ProjectRecord,
+    is_within,
+    locate_mount,
+    make_volume_name,
+)
+from overweave.agent.model.shipping import (
+    CONTROL,
+    READ_ONLY,
+)
+from overweave.core.errors import Refused
+
+from .local_files import LocalFile, Tree
+from .model import ENV_FILE, GUARD_FILE, OVERRIDE_FILE, RENAMED, Build, Bundle, Mount
+
+HEADER = "# Written by `overweave up`, so that Compose runs only this host's services.\n"
+GUARD = "x-overweave: ${OVERWEAVE_GUARD:?run Compose in the project folder itself, and without --env-file}\n"
+"""Compose reads this file only if it has missed COMPOSE_FILE in .env, and would then start all services."""
+
+
+@dataclass(repr=False)
+class Shipment:
+    """Files by their path on a host. ``users`` has the services that mount each of the ``scopes``."""
+
+    folder: str
+    files: Tree = field(default_factory=dict)
+    scopes: dict[str, str] = field(default_factory=dict)
+    users: dict[str, list[str]] = field(default_factory=dict)
+
+    @property
+    def arguments(self) -> dict[str, Any]:
+        """The description of the files in a request."""
+        return {
+            "files": {path: (f.signature, f.mode, f.owner, f.group) for path, f in self.files.items()},
+            "scopes": self.scopes,
+        }
+
+    @property
+    def control_paths(self) -> list[str]:
+        return [path for path, kind in self.scopes.items() if kind == CONTROL]
+
+    def locate(self, path: str) -> str:
+        return os.path.normpath(os.path.join(self.folder, path))
+
+    def add_tree(self, top: str, tree: Tree, scope: str, service: str) -> None:
+        self.files |= {os.path.normpath(f"{top}/{name}"): file for name, file in tree.items()}
+        self.scopes[top] = scope
+        self.users.setdefault(top, []).append(service)
+
+    def add_control_file(self, name: str, file: LocalFile) -> None:
+        """Add a file for Compose. Only Docker's users can read it, unless a container mounts it, too."""
+        path = self.locate(name)
+        self.files[path] = replace(
+            self.files.get(path, LocalFile(b"", "")), source=file.source, signature=file.signature
+        )
+        self.scopes[path] = CONTROL
+
+    def move_to_scratch(self) -> Shipment:
+        """Return Compose's files at a temporary place."""
+        files = {SCRATCH_FOLDER + path: self.files[path] for path in self.control_paths}
+        return Shipment(SCRATCH_FOLDER + self.folder, files, dict.fromkeys(files, CONTROL))
+
+
+def choose_folder(bundle: Bundle) -> str:
+    """Return the project's folder for a new host: deep enough for the paths that begin with ``..``."""
+    paths = [*bundle.documents]
+    for service in bundle.services.values():
+        paths += (
+            *service.inputs,
+            *service.attached,
+            *(mount.key[5:] for mount in service.mounts.values() if mount.scope),
+        )
+    depth = max(path.split("/").count("..") for path in paths)
+    return "/".join((ROOT, bundle.name, *bundle.folder[len(bundle.folder) - depth :]))
+
+
+def pack_services(
+    bundle: Bundle, names: Collection[str], record: ProjectRecord, anonymous: Collection[str]
+) -> Shipment:
+    """Return the files of a host that runs these services. ``anonymous`` has the keys of the anonymous
+    volumes that were moved there."""
+    shipment, control = Shipment(record["folder"]), dict(bundle.documents)
+    variables: set[str] = set()
+    for name in names:
+        service = bundle.services[name]
+        control |= service.inputs
+        variables |= service.variables
+        for path, tree in service.attached.items():
+            shipment.add_tree(shipment.locate(path), tree, READ_ONLY, name)
+        for mount in (mount for mount in service.mounts.values() if mount.scope):
+            shipment.add_tree(locate_mount(record, mount.key[5:]), mount.tree, mount.scope, name)
+    for old in (locate_mount(record, path) for path in (*bundle.documents, ENV_FILE)):
+        if old not in shipment.users and not is_within(old, ROOT):
+            # An adopted folder keeps the user's own Compose files.
+            shipment.files.pop(old, None)
+    if shipment.locate(ENV_FILE) in shipment.files:
+        variables.update(name for name, _ in bundle.variables.assignments)
+    for path, file in control.items():
+        shipment.add_control_file(RENAMED.get(path, path), file)
+    files = [*(RENAMED.get(path, path) for path in bundle.files), OVERRIDE_FILE]
+    changes = {name: list(_override_service(bundle, name, record, anonymous)) for name in names}
+    volumes = {
+        name: {"name": name, "external": True}
+        for name in sorted(make_volume_name(bundle.name, key) for key in anonymous)
+    }
+    override = _render_override(bundle, changes) + (f"volumes: {_to_yaml(volumes)}\n" if volumes else "")
+    for path, text in {
+        OVERRIDE_FILE: override,
+        GUARD_FILE: GUARD,
+        ENV_FILE: _render_env_file(bundle, variables, files),
+    }.items():
+        shipment.add_control_file(path, LocalFile.from_text(HEADER + text))
+    for path in shipment.scopes:
+        if not any(is_within(path, top) for top in (f"{ROOT}/{bundle.name}", *record["pins"].values())):
+            raise Refused(
+                f"{os.path.relpath(path, shipment.folder)} is further above the project's folder than any "
+                "path at its first start",
+                hint="make a symbolic link to it in the project's folder, and use that",
+            )
+    return shipment
+
+
+def pack_builds(bundle: Bundle, builds: Iterable[Build]) -> Shipment:
+    """Return the files for building. Ours are outside the project, so that no image gets them."""
+    shipment = Shipment(
+        "/".join((SCRATCH_FOLDER, "sources", *bundle.folder)), scopes={SCRATCH_FOLDER: READ_ONLY}
+    )
+    files, variables = dict(bundle.documents), set[str]()
+    for build in builds:
+        files |= build.files
+        variables |= build.variables
+    unused = [
+        f"{key}: !reset null"
+        for key in ("env_file", "label_file", "volumes_from", "network_mode", "pid", "ipc")
+    ]
+    changes = {name: unused for name, service in bundle.services.items() if service.has_build}
+    override = f"{SCRATCH_FOLDER}/{OVERRIDE_FILE}"
+    files[override] = LocalFile.from_text(_render_override(bundle, changes))
+    files[f"{SCRATCH_FOLDER}/{ENV_FILE}"] = LocalFile.from_text(
+        _render_env_file(bundle, variables, [*bundle.files, override])
+    )
+    shipment.files = {shipment.locate(path): file for path, file in files.items()}
+    return shipment
+
+
+def _render_env_file(bundle: Bundle, variables: Iterable[str], files: list[str]) -> str:
+    ours = {
+        "COMPOSE_PROJECT_NAME": bundle.name,
+        "COMPOSE_FILE": ":".join(files),
+        "COMPOSE_PROFILES": ",".join(bundle.profiles),
+    }
+    return bundle.variables.render_env_file(variables, ours)
+
+
+def _render_override(bundle: Bundle, changes: dict[str, list[str]]) -> str:
+    """Return a Compose file that keeps only the services in ``changes``, and gives them these lines."""
+    lines = []
+    for name in (*bundle.services, *bundle.inactive):
+        if name not in changes:
+            lines.append(f"  {json.dumps(name)}: !reset null")
+            continue
+        service, own = bundle.services[name], list(changes[name])
+        if service.dependencies.keys() - changes.keys() or bundle.inactive:
+            local = {
+                other: needed._asdict() for other, needed in service.dependencies.items() if other in changes
+            }
+            links = [link for link in service.links if link.partition(":")[0] in changes]
+            own += (
+                f"{key}: !override {_to_yaml(value)}" if value else f"{key}: !reset null"
+                for key, value in (("depends_on", local), ("links", links))
+            )
+        lines += (f"  {json.dumps(name)}:{'' if own else ' {}'}", *(f"    {line}" for line in own))
+    return "services:\n" + "".join(f"{line}\n" for line in lines)
+
+
+def _override_service(
+    bundle: Bundle, name: str, record: ProjectRecord, anonymous: Collection[str]
+) -> Iterator[str]:
+    """Yield the settings of a service that differ on the host."""
+    service = bundle.services[name]
+    if service.has_build:
+        yield from ("build: !reset null", f"image: {_to_yaml(service.image)}", "pull_policy: never")
+    if any(entry["path"] in RENAMED for entry in service.env_files):
+        entries = [entry | {"path": RENAMED.get(entry["path"], entry["path"])} for entry in service.env_files]
+        yield f"env_file: !override {_to_yaml(entries)}"
+    mounts = [
+        _redirect_mount(mount, record) for mount in service.mounts.values() if mount.key.startswith("path:")
+    ]
+    prefix = f"anonymous:{name}:"
+    mounts += (
+        f"{make_volume_name(bundle.name, key)}:{key.removeprefix(prefix)}"
+        for key in sorted(anonymous)
+        if key.startswith(prefix)
+    )
+    if any(mounts):
+        yield f"volumes: {_to_yaml(list(filter(None, mounts)))}"
+
+
+def _redirect_mount(mount: Mount, record: ProjectRecord) -> object:
+    """Return a mount with its path on the host, or None if the user's file has that already."""
+    source = mount.key[5:]
+    path = locate_mount(record, source)
+    if path == os.path.normpath(os.path.join(record["folder"], source)) and source not in RENAMED.values():
+        return None
+    if "options" in mount.written:
+        return ":".join((path, mount.written["target"], *mount.written["options"]))
+    return {**mount.written, "source": path}
+
+
+def _to_yaml(value: object) -> str:
+    """Return a value on one line. Our reader keeps flags as texts, and Compose would interpolate a dollar."""
+    text = json.dumps(value, ensure_ascii=False).replace("$", "$$")
+    return text.replace(': "true"', ": true").replace(': "false"', ": false")

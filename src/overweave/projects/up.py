@@ -1,0 +1,167 @@
+"""`fab up`, step by step."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Mapping, Sequence
+
+from overweave.agent.model.placement import ServiceContainer, make_empty_record
+from overweave.agent.model.shipping import (
+    WRITE,
+)
+from overweave.core.errors import Refused, raise_refusals
+from overweave.core.findings import Severity, findings_to_refusals
+from overweave.core.frozen import frozen
+from overweave.hosts.deployment import deploy_all_networks
+from overweave.overlay.changes import apply_plan
+from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.session import Session
+from overweave.remote.facts.base.parsing import translate_parse_errors
+from overweave.remote.steps import Plan, Stage, make_plan
+
+from .compose_program import (
+    FIRST_WITH_STABLE_HASH,
+    MIN_VERSION,
+    InstallCompose,
+    check_compose,
+    gather_compose,
+)
+from .facts import DataState, HostState
+from .model import Bundle
+from .placement import Wishes
+from .plan import FileChanges, ProjectPlan, ProjectPlanner, UpOptions
+from .remote import NoPython
+from .shipment import choose_folder
+
+
+@frozen
+class UpPlan:
+    """The plans of all projects.
+
+    - ``adopts``: some project has containers, and no record.
+    - ``is_complete``: every host could say what it has. One without Docker or Python gets them first.
+    """
+
+    projects: Sequence[ProjectPlan]
+    plan: Plan
+    adopts: bool
+    is_complete: bool
+
+
+def plan_up(
+    session: Session, bundles: Sequence[Bundle], wishes: Mapping[str, Wishes], options: UpOptions
+) -> UpPlan:
+    """Plan all that follows the networks. Raises `Refused`."""
+    session.progress("", "comparing the projects with what the hosts run")
+    compose, installs = gather_compose(session), session.wanted.install_docker
+    engines = [host for host, found in compose.items() if found.has_docker]
+    old = [host for host in engines if compose[host].is_before(FIRST_WITH_STABLE_HASH)]
+    projects, all_states = [], list[HostState]()
+    for bundle in bundles:
+        states = _gather_states(session, bundle, engines)
+        planner = ProjectPlanner(bundle, states, wishes[bundle.name], options, old)
+        projects.append(planner.plan_project(_compare_files(session, bundle, states, planner)))
+        all_states += states.values()
+    used = {
+        host: compose[host]
+        for project in projects
+        for place in project.places.values()
+        for host in place.hosts
+    }
+    raise_refusals(findings_to_refusals(check_compose(used, Severity.ERROR, installs=installs)))
+    packages = (
+        InstallCompose(host, "it starts the services", found.package_manager, ())
+        for host, found in used.items()
+        if found.has_docker and found.is_before(MIN_VERSION)
+    )
+    parts = [*(project.preparation for project in projects), *(project.changes for project in projects)]
+    return UpPlan(
+        projects,
+        make_plan(Stage("compose", tuple(packages)), *(stage for part in parts for stage in part.stages)),
+        adopts=any(state.containers and not state.record["host"] for state in all_states),
+        is_complete=all(state.machine for state in all_states),
+    )
+
+
+def _gather_states(session: Session, bundle: Bundle, engines: Sequence[str]) -> dict[str, HostState]:
+    services, folder = bundle.services, choose_folder(bundle)
+    arguments = {
+        "folder": folder,
+        "mounts": {
+            name: {target: mount.key for target, mount in service.mounts.items()}
+            for name, service in services.items()
+        },
+        "borrowers": [name for name, service in services.items() if service.borrows_volumes],
+        "data": list(bundle.storage),
+        "images": sorted({service.image for service in services.values()} - {""}),
+        "known": list(
+            {
+                file.signature
+                for service in services.values()
+                for mount in service.mounts.values()
+                for file in mount.tree.values()
+            }
+        ),
+    }
+
+    def inspect_host(host: str) -> HostState:
+        with (
+            contextlib.suppress(NoPython),
+            translate_parse_errors("its state of the project can't be read", host=host),
+        ):
+            if host in engines:
+                fields = bundle.remote.call(session, host, "inspect_project", **arguments)
+                fields["containers"] = tuple(ServiceContainer(*row) for row in fields["containers"])
+                fields["data"] = {key: DataState(*row) for key, row in fields["data"].items()}
+                return HostState(**fields)
+        return HostState(make_empty_record() | {"folder": folder})
+
+    return session.each(session.fleet.names, inspect_host).all()
+
+
+def _compare_files(
+    session: Session, bundle: Bundle, states: Mapping[str, HostState], planner: ProjectPlanner
+) -> dict[str, FileChanges]:
+    def compare_on_host(host: str) -> FileChanges:
+        shipment, state = planner.shipments[host], states[host]
+        if not state.has_files and not state.record["pins"]:
+            return FileChanges(dict.fromkeys(shipment.files, WRITE))
+        return FileChanges(*bundle.remote.call(session, host, "compare_files", **shipment.arguments))
+
+    return session.each(planner.shipments, compare_on_host).all()
+
+
+def run_up(
+    session: Session,
+    bundles: Sequence[Bundle],
+    make_up_plan: Callable[[], UpPlan],
+    confirm: Callable[[UpPlan, Plan], None],
+    *,
+    replace_network: bool,
+) -> tuple[UpPlan, Plan, Matrix | None]:
+    """Deploy the networks, and start the projects. Return their plan, all steps, and the networks' proof.
+
+    ``confirm`` is called with all steps before the first change, and again whenever more has become known.
+    No service starts if the proof fails.
+    """
+    planned = make_up_plan()
+    deployed = deploy_all_networks(
+        session,
+        tuple(bundle.summary for bundle in bundles),
+        before=lambda plan: confirm(planned, Plan(plan.stages + planned.plan.stages)),
+        replace_network=replace_network,
+        adopts=planned.adopts,
+        shows_all=True,
+    ).whole
+    if deployed.matrix and deployed.matrix.failed:
+        return planned, deployed.plan, deployed.matrix
+    if not planned.is_complete:
+        planned = make_up_plan()
+    if not planned.is_complete:
+        raise Refused(
+            "some host has no Python 3.8 or later", hint="`fab preflight` names it; install python3 there"
+        )
+    confirm(planned, planned.plan)
+    if planned.plan:
+        apply_plan(session, planned.plan)
+    return planned, Plan(deployed.plan.stages + planned.plan.stages), deployed.matrix

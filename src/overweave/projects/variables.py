@@ -1,0 +1,79 @@
+"""The variables of a project, and the env file that gives a host those that it needs."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+
+from overweave.inventory.compose.normalize import RELATIVE_MARK
+from overweave.inventory.compose.variables import (
+    IS_COMPLETE,
+    find_variable_names,
+    iter_assignments,
+    read_variables,
+)
+
+OF_THE_HOST = frozenset({"HOME", "PWD", "COMPOSE_PATH_SEPARATOR", "COMPOSE_ENV_FILES"})
+"""Their values on this machine would be wrong there."""
+SECRET_NAME = re.compile(r"PASS|SECRET|TOKEN|KEY|CREDENTIAL|AUTH|SALT|DSN|UR[LI]|PWD?\b", re.IGNORECASE)
+
+
+class ProjectVariables:
+    """The variables of the env files and the shell.
+
+    The reader fills in ``common``, which every host needs, and ``mentioned``, which must at least be set.
+    """
+
+    def __init__(self, env_files: Sequence[Path], folder: Path) -> None:
+        own = {IS_COMPLETE: "", "HOME": "~", "PWD": f"{RELATIVE_MARK}{folder}"}
+        self.values = read_variables(env_files, os.environ | own)
+        self.common: set[str] = set()
+        self.mentioned: set[str] = set()
+        matches = (match for path in env_files for match, _ in iter_assignments(path))
+        self.assignments = [
+            (match["name"], match[0].strip()) for match in matches if match.lastgroup != "name"
+        ]
+
+    def add_sources(self, names: Iterable[str]) -> set[str]:
+        """Return the variables together with those that their values are made of."""
+        found = set(names)
+        for name, text in reversed(self.assignments):
+            found |= find_variable_names(text) if name in found and name not in os.environ else set()
+        return found
+
+    def get_values(self, names: Iterable[str]) -> dict[str, str]:
+        return {
+            name: value
+            for name in names
+            if name not in OF_THE_HOST and isinstance(value := self.values.get(name), str)
+        }
+
+    def render_env_file(self, names: Iterable[str], ours: Mapping[str, str]) -> str:
+        """Return an env file with these variables and ``ours``. The user's lines stay as they were
+        written."""
+        of_compose = (name for name, _ in self.assignments if name.startswith("COMPOSE_"))
+        needed = self.add_sources({*names, *self.common, *of_compose}) - OF_THE_HOST - ours.keys()
+        # Compose also interpolates the services that it then removes, and `${NAME:?}` must pass there.
+        values = dict.fromkeys(self.get_values(sorted(self.mentioned - needed)), "used-on-another-host")
+        values |= {name: os.environ[name] for name in sorted(needed) if name in os.environ} | dict(ours)
+        lines = [f"{name}={_quote_value(value)}" for name, value in values.items()]
+        lines += (text for name, text in self.assignments if name in needed and name not in values)
+        return "".join(f"{line}\n" for line in lines)
+
+
+def _quote_value(value: str) -> str:
+    escaped = re.sub(r'[\\"$]', r"\\\g<0>", value).replace("\n", r"\n").replace("\r", r"\r")
+    return f'"{escaped}"'
+
+
+def pick_secrets(values: Mapping[str, object], *, by_name: bool = False) -> set[str]:
+    """Return the lines of the values that may be secrets: by their name or, unless ``by_name``, their
+    length."""
+    return {
+        line.strip()
+        for name, value in values.items()
+        for line in str(value or "").splitlines()
+        if (len(line.strip()) >= 3 and SECRET_NAME.search(name)) or (len(line.strip()) >= 8 and not by_name)
+    }

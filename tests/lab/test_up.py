@@ -1,0 +1,396 @@
+"""`up`, `ps`, `logs`, `exec` and `down`, with the real Compose."""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import select
+import signal
+import termios
+
+import pytest
+from tests.lab import drill
+from tests.lab.bed import OVERWEAVE
+from tests.lab.differential import clients
+from tests.lab.marks import CURRENT
+from tests.lab.projects import PLUGIN, SERVER, Project, create_project_bed
+from tests.lab.test_conformance import is_monitor_healthy
+
+from overweave.lab.waiting import wait_for
+
+pytestmark = pytest.mark.lab
+
+PASSWORD, KEY = "correct-horse-battery", "staple-of-the-api"
+SHELL = {"environment": {"GREETING": 'it\'s "$5" \\ #1\nand more'}}
+SHOP = (
+    SERVER
+    + """\
+services:
+  db:
+    <<: *server
+    environment: {PASSWORD: "${PASSWORD:?}"}
+    command: sh -c 'sleep 1; echo rows > /www/index.html; exec httpd -f -h /www'
+    healthcheck: {test: wget -qO- 127.0.0.1, interval: 1s, retries: 30}
+    volumes: ["data:/www"]
+  migrate:
+    <<: *server
+    command: wget -O- db
+    depends_on: {db: {condition: service_healthy}}
+  api:
+    build: api
+    stop_signal: KILL
+    environment: [GREETING]
+    secrets: [key]
+    volumes: ["./start:/start:ro"]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  web:
+    <<: *server
+    volumes: ["./www:/www"]
+    links: [api]
+  tool: {<<: *server, profiles: [tools], depends_on: [db]}
+volumes: {data: }
+secrets: {key: {file: key.txt}}
+"""
+)
+START = "echo serving; exec httpd -f -h /etc\n"
+SHOP_FILES = {
+    "compose.yaml": SHOP,
+    ".env": f"PASSWORD={PASSWORD}\n",
+    "key.txt": KEY,
+    "notes.txt": "private",
+    "start": START,
+    "api/Dockerfile": 'FROM IMAGE\nCOPY . /app\nCMD ["sh", "/start"]\n',
+    "api/.dockerignore": "*.tmp\n",
+    "api/a.tmp": "",
+    "www/index.html": "one",
+    "www/seed": "seed",
+    "www/old": "",
+}
+BLOG = (
+    SERVER
+    + """\
+services:
+  db: {<<: *server, volumes: ["data:/www", /anonymous, "./files:/files", "./one.db:/one.db"], env_file: .env}
+  metrics: {<<: *server, command: sleep 1d, network_mode: "service:db", volumes_from: [db]}
+  web: {<<: *server, volumes: ["./www:/www"]}
+volumes: {data: }
+"""
+)
+
+
+def list_errors(ran):
+    return sorted(f["check"] for f in json.loads(ran.out)["findings"] if f["severity"] == "error")
+
+
+@pytest.fixture(
+    params=[("26", "swarm"), pytest.param((CURRENT, "routed"), marks=pytest.mark.long)], ids="-".join
+)
+def hosts_and_backend(request, tmp_path):
+    """Docker 26 comes with Compose 2.26, the oldest that distributions have and that `up` takes."""
+    engine, backend = request.param
+    with create_project_bed(engine, tmp_path) as bed:
+        yield bed, f"--backend={backend}"
+
+
+def test_project_starts_in_order_and_updates_only_what_changed(hosts_and_backend):
+    bed, backend = hosts_and_backend
+    shop = Project(bed, "shop", "ops")
+    shop.write(SHOP_FILES)
+    first = shop.type(
+        "up",
+        "-d",
+        *shop.hosts,
+        backend,
+        "--monitor",
+        *shop.place(db=3, api=12),
+        "--save-inventory",
+        "-v",
+        **SHELL,
+    ).ok()
+    started = shop.list_containers()
+    assert started.keys() == {"db@3", "migrate@1", "api@1", "api@2", "web@1"}
+    assert started["db@3"] < started["migrate@1"] < started["api@2"] < started["web@1"]
+    assert first.out.count("plan, in this order") == 1
+    assert len({shop.on(n, "docker images -q shop-api") for n in (1, 2)}) == 1
+    assert shop.on(2, f"ls; grep -r {PASSWORD} /srv/overweave || docker exec shop-api-1 ls /app").split() == [
+        "compose.override.yml",
+        "compose.overweave.yaml",
+        "compose.yaml",
+        "key.txt",
+        "start",
+        "Dockerfile",
+    ]
+    shop.on(2, "! setpriv --reuid nobody --regid nogroup --clear-groups cat $PWD/key.txt")
+
+    assert "shop-db-1" in shop.type("ps").ok().out
+    assert {" ".join(line.split()) for line in shop.fab("logs", "api").ok().out.splitlines()} == {
+        f"{host.address} api-1 | serving" for host in bed.hosts[:2]
+    }
+    with (shop.folder / "notes.txt").open() as text:
+        ran = shop.type(
+            "exec",
+            "-e",
+            "A=b",
+            "api",
+            "sh",
+            "-c",
+            'cat; echo "$A$GREETING"; wget -qO- db; exit 7',
+            stdin=text,
+        )
+    assert (ran.status, ran.out) == (7, f"privateb{SHELL['environment']['GREETING']}\nrows\n"), ran
+
+    with shop.expect_restarts():
+        shop.on(
+            2,
+            "docker compose up -d; docker compose run --rm api true; docker compose run db true && exit 1; "
+            "! docker compose --env-file /dev/null up -d",
+        )
+        assert not json.loads(shop.up("--json", **SHELL).ok().out)["changed"]
+        shop.write(
+            {
+                "compose.yaml": SHOP.replace("links:", "image: 127.0.0.1:1/private\n    links:"),
+                "start": "exit 1",
+            }
+        )
+        assert "docker login" in shop.up(**SHELL).said
+
+    shop.write({"compose.yaml": SHOP, "start": "echo refused $(cat /run/secrets/key); exit 3"})
+    with shop.expect_restarts("api@1"):
+        failed = shop.up(**SHELL)
+        assert "service api has exited with code 3:\n    refused [redacted]" in failed.said
+    assert shop.on(2, "cat start") == START
+    printed = "".join(
+        (first.out, first.err, failed.err, *(path.read_text() for path in bed.home.rglob("*.log")))
+    )
+    assert [secret for secret in (PASSWORD, KEY) if secret in printed] == []
+
+    shop.on(2, "docker compose -f compose.yaml up -d db")
+    assert list_errors(shop.fab("check", "--json")) == ["placement.missing", "placement.stray"]
+    for number, check in ((1, "placement.missing"), (2, "placement.stray")):
+        wait_for(lambda: check in shop.on(number, "curl -s 127.0.0.1:9789/metrics"), 60, check)  # noqa: B023
+    shop.on(2, "docker rm -f shop-db-1")
+
+    shop.on(1, "docker exec shop-web-1 sh -c 'echo written > /www/seed; touch /www/upload'")
+    shop.write({"start": START, "www/index.html": "two", "www/seed": "other"})
+    (shop.folder / "www/old").unlink()
+    with shop.expect_restarts("api@1", "web@1"):
+        assert "keeps what was written there" in shop.up(**SHELL).ok().out
+    assert shop.on(1, "cd www; echo *; cat *") == "index.html seed upload\ntwowritten\n"
+
+    shop.fab("down", "--yes").ok()
+    assert (shop.list_containers(), shop.on(3, "docker volume ls -q")) == ({}, "shop_data\n")
+    wait_for(lambda: all(map(is_monitor_healthy, bed.hosts)), 90, "healthy monitors")
+
+
+def test_running_project_is_adopted_and_moves_with_its_data(hosts_and_backend):
+    bed, backend = hosts_and_backend
+    blog, files = (
+        Project(bed, "blog"),
+        {"compose.yaml": BLOG, ".env": "A=1\n", "one.db": "", "www/index.html": "hi"},
+    )
+    blog.write(files)
+    bed.machine("cp", "-r", str(blog.folder), f"/proc/{bed.hosts[1].pid}/root/root/")
+    paths = "/www/row /anonymous/row /files/row /one.db"
+    write, read = (
+        f"docker exec blog-db-1 sh -c '{script}'"
+        for script in (f"echo $0 | tee {paths}", f"cat {paths}; env | grep ^[AC]")
+    )
+    blog.on(
+        2, f"cd /root/blog; docker compose up -d; {write} first; docker exec blog-web-1 touch /www/upload"
+    )
+    blog.up(backend).ok()
+    assert blog.list_containers().keys() == {"db@2", "metrics@2", "web@2"}
+    assert (
+        blog.on(2, f"{read}; docker exec blog-web-1 ls /www; cat /root/blog/.env")
+        == "first\n" * 4 + "A=1\nindex.html\nupload\nA=1\n"
+    )
+
+    away = blog.place(db=3, metrics=3)
+    with blog.expect_restarts():
+        assert "db and metrics need the same host" in blog.up(*blog.place(db=3)).said
+        assert blog.up(*away).said.count("would stay behind") == 4
+    assert (
+        bed.broken_off(
+            "comparing the copy",
+            signal.SIGINT,
+            *blog.command("up", "--yes", "--move-data", *away),
+            inventory=None,
+        ).status
+        == 130
+    )
+    blog.up("--move-data", *away).ok()
+    assert blog.list_containers().keys() == {"db@3", "metrics@3", "web@2"}
+    assert blog.on(3, f"{read}; {write} second") == "first\n" * 4 + "A=1\nsecond\n"
+    assert blog.on(3, "docker exec blog-metrics-1 cat /anonymous/row") == "second\n"
+    assert blog.on(2, "cat /var/lib/docker/volumes/blog_data/_data/row") == "first\n"
+
+    blog.up("--move-data", *blog.place(db=2, metrics=2)).ok()
+    assert blog.on(2, f"{read}; cat /root/blog/files.before-*/row") == "second\n" * 4 + "A=1\nfirst\n"
+
+
+@pytest.fixture
+def current_hosts(tmp_path):
+    with create_project_bed(CURRENT, tmp_path) as bed:
+        yield bed
+
+
+def load_clients(bed):
+    for host in bed.hosts:
+        assert host.run(("docker", "load"), stdin=clients.ensure_archive().read_bytes(), timeout=600).ok
+
+
+LEDGER = f"""\
+services:
+  db:
+    image: {clients.IMAGE}
+    user: "65534"
+    restart: always
+    stop_signal: INT
+    command: >
+      sh -ec '[ -d /tmp/data ] || initdb --no-sync -U postgres /tmp/data;
+      echo host all all all trust > /tmp/data/pg_hba.conf; exec postgres -D /tmp/data -h 0.0.0.0 -k ""'
+    healthcheck: {{test: psql -h 127.0.0.1 -U postgres -l, interval: 1s, retries: 60}}
+    volumes: ["data:/tmp"]
+  client:
+    image: {clients.IMAGE}
+    environment: {{PGHOST: db, PGUSER: postgres, PGCONNECT_TIMEOUT: 2}}
+    command: >
+      sh -c 'psql -qc "create table t (n int)"; while sleep 0.05; do n=$$((n+1));
+      timeout 5 psql -qc "insert into t values ($$n)" 2> /dev/null && echo $$n; done'
+    depends_on: {{db: {{condition: service_healthy}}}}
+volumes: {{data: }}
+"""
+
+
+@pytest.mark.long
+def test_postgresql_keeps_every_row_when_its_move_is_interrupted_at_each_stage(current_hosts):
+    ledger = Project(current_hosts, "ledger")
+    ledger.write({"compose.yaml": LEDGER})
+    load_clients(current_hosts)
+    ledger.up("--backend=routed", *ledger.place(db=3)).ok()
+    stages = (
+        "record the placement",
+        "stop db",
+        "copy and verify",
+        "comparing the copy",
+        "remove db",
+        "start db",
+        "wait for db",
+    )
+    acknowledged = set()
+    for turn, stage in enumerate(stages):
+        words = ledger.command("up", "--yes", "--move-data", *ledger.place(db=2 + turn % 2))
+        assert current_hosts.broken_off(
+            stage, (signal.SIGINT, signal.SIGKILL)[turn % 2], *words, inventory=None
+        ).status
+        current_hosts.run(*words, "--wait-lock=60").ok()
+        count = len(ledger.on(1, "docker logs ledger-client-1").split())
+        wait_for(lambda: len(ledger.on(1, "docker logs ledger-client-1").split()) > count, 60, "more rows")  # noqa: B023
+        acknowledged = set(ledger.on(1, "docker logs ledger-client-1").split())
+        assert acknowledged <= set(
+            ledger.on(1, "docker exec ledger-client-1 psql -Atc 'select n from t'").split()
+        )
+        assert ledger.list_containers().keys() == {"client@1", f"db@{2 + turn % 2}"}
+    print(len(acknowledged), "rows")
+
+
+REPLICAS = f"""\
+services:
+  api:
+    image: {clients.IMAGE}
+    stop_signal: TERM
+    command: sh -c 'trap "sleep 3; exit" TERM; echo $V > /www/index.html; sleep 2; httpd -f -h /www & wait'
+    healthcheck: {{test: wget -qO- 127.0.0.1, interval: 1s, retries: 30}}
+  client:
+    image: {clients.IMAGE}
+    command: >
+      sh -c 'while sleep 0.05; do for server in SERVERS; do
+      timeout 2 wget -qO- $$server 2> /dev/null && continue 2; done; echo lost; done'
+    depends_on: {{api: {{condition: service_healthy}}}}
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("backend", ["routed", "swarm"])
+def test_replicas_are_updated_without_a_lost_request(current_hosts, backend):
+    """A swarm gives out the address of a container that is still starting, so its client tries the next."""
+    site = Project(current_hosts, "site")
+    site.write(
+        {
+            "compose.yaml": REPLICAS.replace(
+                "SERVERS", "api" if backend == "routed" else "$$(glibc-lookup api)"
+            )
+        }
+    )
+    load_clients(current_hosts)
+    for version in "123":
+        site.up(f"--backend={backend}", *site.place(api=23), environment={"V": version}).ok()
+    answers = site.on(1, "docker logs site-client-1").split()
+    print(len(answers), "requests,", answers.count("lost"), "lost")
+    assert set(answers) == {"1", "2", "3"}
+
+
+def read_until(descriptor, text):
+    seen = b""
+    while text not in seen:
+        assert select.select([descriptor], [], [], 60)[0], seen
+        seen += os.read(descriptor, 4096)
+
+
+OFFER_COMPOSE = f"""\
+mkdir -p /srv/debs/p/DEBIAN; cd /srv/debs; cp --parents {PLUGIN} p; dpkg --purge docker-compose
+printf 'Package: docker-compose-v2\\nVersion: 2.40.3\\nArchitecture: all\\n' > p/DEBIAN/control
+dpkg-deb -Znone --build p p.deb
+{{ cat p/DEBIAN/control; stat -c 'Size: %s' p.deb; echo Filename: ./p.deb; }} > Packages
+echo SHA256: $(sha256sum p.deb | cut -c -64) >> Packages
+rm -f /etc/apt/sources.list.d/*; echo 'deb [trusted=yes] file:/srv/debs ./' > /etc/apt/sources.list
+"""
+SMALL = (
+    SERVER
+    + """\
+services:
+  web: {<<: *server, command: "sh -c 'while sleep 1; do echo tick; done'", volumes: ["../shared:/www:ro"]}
+  seed: {<<: *server, command: "true"}
+networks: {default: {enable_ipv6: true}}
+"""
+)
+
+
+@pytest.mark.long
+def test_compose_is_installed_and_tasks_work_at_a_terminal_and_without_a_host(current_hosts):
+    bed, small = current_hosts, Project(current_hosts, "small", "ops")
+    small.write({"compose.yaml": SMALL, "../shared/a": "above"})
+    small.on(2, OFFER_COMPOSE)
+    assert "it has no `docker compose`" in small.fab("preflight").ok().out
+    assert "--install-docker" in small.up(*small.place(web=23)).said
+    assert "install Compose" in small.up(*small.place(web=23), "--install-docker", "--dry-run").ok().out
+    small.on(1, "test ! -e /srv/overweave")
+    assert "no other backend has the IPv6" in small.up(*small.place(web=23), "--install-docker").ok().err
+
+    terminal, inner = pty.openpty()
+    termios.tcsetwinsize(terminal, (31, 99))
+    with bed.start(
+        *small.command("exec", "web", "--", "sh"), program=OVERWEAVE, stdin=inner, stdout=inner
+    ) as shell:
+        read_until(terminal, b"# ")
+        os.write(terminal, b"until stty size; do :; done; cat /www/a\n")
+        read_until(terminal, b"31 99\r\nabove")
+        os.write(terminal, b"exit 9\n")
+        assert shell.wait(60) == 9
+    os.close(terminal)
+    os.close(inner)
+
+    drill.power_off_hosts(bed.hosts[2:])
+    listed = small.fab("ps", "web", "--json")
+    assert (listed.status, [row["state"] for row in json.loads(listed.out)["containers"]]) == (
+        3,
+        ["running", "unknown"],
+    )
+    with bed.start(*small.command("logs", "-f", "-n", "0", "web"), program=OVERWEAVE) as logs:
+        read_until(logs.stdout.fileno(), b"tick")
+        logs.kill()
+        assert f"{bed.hosts[2].address} was not asked" in logs.stderr.read()
+    wait_for(lambda: not small.on(2, "pgrep docker-compose || :"), 30, "the end of the logs on the host")
+    assert small.fab("down", "--yes").status == 3
+    assert "small-web" not in small.on(2, "docker ps -a")
