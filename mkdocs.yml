@@ -27,6 +27,7 @@ nav:
       - up.md
       - compose-tutorial.md
       - compose.md
+      - proxy.md
       - differences.md
       - inventories.md
       - backends.md

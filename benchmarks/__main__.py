@@ -45,6 +45,7 @@ MODES = (
     "policy",
     "networks",
     "up",
+    "proxy",
     "day-two",
 )
 CURVE = "3,10,25,50"
@@ -77,6 +78,7 @@ Each with a --help of its own:
   scripts/bench policy                          what 1,000 rules cost, and how soon a container has its rights
   scripts/bench networks                        50 networks against 5, and broadcasts among many hosts
   scripts/bench up                              `up` and a move of data, beside ssh with Compose and tar
+  scripts/bench proxy TRAEFIK                   how soon Traefik has a route, and the fleet socket's memory
   scripts/bench day-two                         adding and removing a host, backup, restore and migration
 """
 

@@ -67,6 +67,8 @@ monitor:                      # Installs the monitor, a service that keeps probi
   textfile: /var/lib/prometheus/node-exporter # If you set this key, the monitor also writes its metrics into this
                                               # folder, for node_exporter's textfile collector.
   peer_port: 9790             # The TCP port on which the hosts' monitors talk to each other.
+  fleet_socket: true          # Gives each host a read-only Docker socket that shows the containers of all
+                              # hosts: docs/proxy.md. `false` removes it. Without the key, it stays as it is.
 
 store:
   kind: consul                # The key-value store in which Docker up to 20.10 keeps its networks, `consul` or `etcd`.
@@ -161,6 +163,8 @@ compose:
     env_files: [shop/staging.env]  # Files of variables in place of .env, as with --env-file.
     profiles: [metrics]       # The active profiles, as with --profile.
     place: {db: web3, api: [web1, web2]}  # The hosts of services. Any other service stays where it runs.
+    fleet_socket: [proxy]     # These services get the fleet socket in place of Docker's: docs/proxy.md. Without the
+                              # key, those that have it keep it.
 
 # The `networks` key lists additional Docker networks, which `overweave apply-networks` creates and
 # removes: docs/networks.md.

@@ -7,18 +7,22 @@ from contextlib import suppress
 import dns.exception
 import dns.message
 
+from overweave.agent.fleet_socket.api import answer_request
+from overweave.agent.fleet_socket.request_parser import Refusal, parse_request
+from overweave.agent.fleet_socket.view import FleetView
 from overweave.agent.model.policy import DENY_ALL_RULES, Policy
 from overweave.agent.model.records import Endpoint, Listing, Published, encode_json_word, load_json_text
 from overweave.agent.model.routed_config import RoutedConfig, RoutedMember
+from overweave.agent.model.shared_containers import ENDPOINT_FIELDS, HOSTS, SET, SharedContainer
 from overweave.agent.monitor import peers
 from overweave.agent.monitor.main import answer_metrics_request
 from overweave.agent.probe.dns import parse_answer_addresses
 from overweave.agent.routed.dns_diversion import split_name_parts
 from overweave.agent.routed.dns_server import AAAA, A, build_answer, parse_question
 from overweave.agent.routed.names import DnsZone, NameDirectory, RoutedContainer, parse_containers
-from overweave.agent.routed.peers import SignedListStream
 from overweave.agent.routed.policy_digests import TermDigests
 from overweave.agent.routed.policy_tables import render_policy_tables
+from overweave.agent.runtime.signed_stream import SignedListStream
 
 KEY = b"k" * 32
 MEMBERS = (RoutedMember(1, "a", "192.0.2.1"), RoutedMember(2, "b", "192.0.2.2"))
@@ -73,7 +77,58 @@ def fuzz_http(data):
         assert (body == b"metric 1\n") == bool(re.match(rb"GET /metrics[?\s]", data))
 
 
-TARGETS = {"dns": fuzz_dns, "peers": fuzz_peer_messages, "http": fuzz_http}
+def make_shared(name, *networks):
+    endpoints = {key: dict.fromkeys(ENDPOINT_FIELDS, "") for key in networks}
+    ports = {"80/tcp": [{"HostIp": "::", "HostPort": "80"}]}
+    return SharedContainer(
+        name.encode().hex().ljust(64, "0"),
+        f"/{name}",
+        "x",
+        {"name": name},
+        "running",
+        "",
+        "proxy",
+        ports,
+        endpoints,
+    )
+
+
+def make_socket_view(*remote):
+    view = FleetView()
+    with view.lock:
+        for message in (("", HOSTS, "a", ["b"]), ("", SET, CALLER), *(("b", SET, one) for one in remote)):
+            view.apply_message(*message)
+    return view
+
+
+FLEET_NETWORK = "fleet proxy 1"
+CALLER = make_shared("proxy", FLEET_NETWORK)._replace(
+    networks={FLEET_NETWORK: {"Name": "proxy", "Id": "local-id", "Driver": "bridge", "Labels": None}}
+)
+SOCKET_VIEW = make_socket_view(
+    make_shared("web", FLEET_NETWORK, "fleet secret 2"), make_shared("secret", "fleet secret 2")
+)
+
+
+def fuzz_socket(data):
+    """No request shows another network. What a peer says of a container is refused, or else can be served."""
+    with suppress(Refusal), SOCKET_VIEW.lock:
+        assert "secret" not in json.dumps(answer_request(SOCKET_VIEW, CALLER, parse_request(data)))
+        assert data.startswith((b"GET ", b"HEAD "))
+    try:
+        view = make_socket_view(load_json_text(data))
+    except ValueError:
+        return
+    with view.lock:
+        json.dumps(
+            [
+                answer_request(view, CALLER, parse_request(b"GET /containers/json HTTP/1.1")),
+                view.build_report(),
+            ]
+        )
+
+
+TARGETS = {"dns": fuzz_dns, "peers": fuzz_peer_messages, "http": fuzz_http, "socket": fuzz_socket}
 QUESTIONS = (
     ("db", "A"),
     ("sql.net", "AAAA"),
@@ -93,6 +148,12 @@ SEEDS = {
         ).encode(),
         SignedListStream(b"another key", 2, b"challenge", b"nonce").build_frame(b"[]"),
         b"2-00ff 30 0123abcd\n",
+    ],
+    "socket": [
+        b'GET /v1.44/containers/json?filters={"label":{"name":true},"name":["w"]} HTTP/1.1\r\nHost: a\r\n',
+        b"GET /containers/web/json HTTP/1.0\n",
+        b'HEAD /networks?filters={"driver":["bridge"]} HTTP/1.1\r\nContent-Length: 0\r\n',
+        json.dumps(make_shared("web", FLEET_NETWORK)).encode(),
     ],
     "http": [b"GET /metrics?x=1 HTTP/1.1\r\nHost: a\r\n\r\n", b"GET / HTTP/1.0\n\n", b"POST /metrics"],
 }

@@ -19,7 +19,7 @@ MIXED_STATE_FILES = (
 )
 """Files that have tests on clean hosts and on deployed ones. The latter come last, and share a deployment."""
 LONGEST_FILES = (
-    "up compose capabilities replacing returning_host swarm_return "
+    "up proxy compose capabilities replacing returning_host swarm_return "
     "campaign other_swarms conformance differential routed_procedures tunnel_move store_servers "
     "released"
 )

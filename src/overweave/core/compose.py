@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
+from dataclasses import field
 from pathlib import Path
 
 from .declared_networks import WantedNetwork
@@ -24,6 +26,7 @@ class ComposeSource:
     profiles: tuple[str, ...] = ()
     place: tuple[tuple[str, tuple[str, ...]], ...] = ()
     """Services, each with its hosts."""
+    fleet_socket: tuple[str, ...] | None = None
 
     @classmethod
     def parse(cls, text: str) -> ComposeSource:
@@ -52,6 +55,7 @@ class ComposeProject:
     - ``groups``: all services, each group after those that it depends on.
     - ``notes``: what works differently than on one host.
     - ``shell_variables``: the names of the variables that its networks take from the user's shell.
+    - ``network_names``: Docker's name for each key of its `networks:`.
     """
 
     name: str
@@ -60,6 +64,7 @@ class ComposeProject:
     groups: tuple[ServiceGroup, ...]
     notes: tuple[str, ...]
     shell_variables: tuple[str, ...] = ()
+    network_names: Mapping[str, str] = field(default_factory=dict, compare=False)
 
     @property
     def routed_feature(self) -> str:

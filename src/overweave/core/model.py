@@ -376,6 +376,7 @@ class Monitor:
     - ``decided``: whether these settings come from the inventory. If not, they come from the installed
       monitors.
     - ``key``: the shared secret with which the monitors query each other.
+    - ``fleet_socket``: whether the hosts have the socket for proxies; None keeps what they have.
     """
 
     address: str = "127.0.0.1"
@@ -385,6 +386,7 @@ class Monitor:
     on: bool = True
     decided: bool = False
     key: Secret | None = None
+    fleet_socket: bool | None = None
 
 
 @frozen

@@ -12,7 +12,7 @@ from overweave.core.errors import InventoryError
 from overweave.core.model import FOLDER_PATTERN, OWN_ADDRESS, Monitor
 from overweave.core.printable import to_safe_line
 
-from .fields import Model, Number, Word, read_flag
+from .fields import Flag, Model, Number, Word, read_flag
 
 MIN_PORT = 1024
 """The lowest port that the monitor can bind: it lacks the capability for privileged ports."""
@@ -60,6 +60,7 @@ class GivenMonitor(Model):
     listen: Annotated[Word, AfterValidator(_validate_listen)] = Monitor.address
     textfile: Annotated[str, Field(pattern=FOLDER_PATTERN, max_length=200)] | None = None
     peer_port: Annotated[Number, Field(ge=MIN_PORT, le=65535)] = Monitor.peer_port
+    fleet_socket: Flag | None = None
 
 
 class NoMonitor(GivenMonitor):
@@ -91,4 +92,12 @@ def build_monitor(given: GivenMonitor) -> Monitor:
         problem = f"port {port} can't serve both the metrics and the other monitors"
         raise InventoryError(key_path, problem, hint="give `listen` and `peer_port` different ports")
     is_enabled = not isinstance(given, NoMonitor)
-    return Monitor(address, port, given.textfile or "", given.peer_port, on=is_enabled, decided=True)
+    return Monitor(
+        address,
+        port,
+        given.textfile or "",
+        given.peer_port,
+        on=is_enabled,
+        decided=True,
+        fleet_socket=given.fleet_socket,
+    )

@@ -320,6 +320,7 @@ class GivenProject(Model):
     project: Name | None = None
     env_files: list[Text] = []
     profiles: list[Name] = []
+    fleet_socket: list[Name] | None = None
     place: dict[
         Name,
         Annotated[

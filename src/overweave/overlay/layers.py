@@ -39,7 +39,7 @@ CHECKS_BY_LAYER = {
     Layer.TUNNEL: "tunnel",
     Layer.CONTROL: "endpoints gossip nodes routed store swarm engines.store addresses.free addresses.use",
     Layer.DATA: "containers network networks placement rows vxlan pairs.loss pairs.mtu pairs.round-trip",
-    Layer.NAMES: "endpoints.aliases",
+    Layer.NAMES: "endpoints.aliases proxy socket",
 }
 """The checks of each layer, by their whole name or by the part before the dot."""
 OVERLAY_OUTAGE = Outage.CONTROL | Outage.DATA
@@ -65,7 +65,7 @@ OUTAGES_CAUSED_BY_CHECK = {
 }
 """What an error of a check breaks, unless the finding says so itself."""
 OUTAGES_EXPLAINING_CHECK = {
-    **dict.fromkeys(("pairs", "tunnel.handshake", "tunnel.ways"), Outage.PATH),
+    **dict.fromkeys(("pairs", "tunnel.handshake", "tunnel.ways", "socket.view"), Outage.PATH),
     "engines.running": Outage.START,
     "pairs.mtu": Outage.PATH | Outage.SIZE,
     # Without a leader, somebody has to decide whether lost hosts come back. So that is no effect of them.

@@ -71,6 +71,14 @@ class Service:
     has_fixed_address: bool
     settings: str
     content: str
+    labels: Mapping[str, str]
+    networks: tuple[str, ...]
+    is_in_host_network: bool
+
+    @property
+    def socket_targets(self) -> list[str]:
+        """Where it mounts Docker's socket."""
+        return [target for target, mount in self.mounts.items() if mount.key.endswith("/docker.sock")]
 
 
 @frozen
@@ -89,6 +97,8 @@ class Bundle:
     - ``folder``: the parts of the project's path on this machine.
     - ``builds``: by image.
     - ``storage``: by the keys of `ProjectRecord.data`.
+    - ``fleet_socket``: the services that get it; None if the hosts' record decides.
+    - ``socket_option``: those that --fleet-socket adds; an empty list takes it from all.
     """
 
     summary: ComposeProject
@@ -103,6 +113,8 @@ class Bundle:
     builds: Mapping[str, Build]
     storage: Mapping[str, Storage]
     notes: list[str]
+    fleet_socket: tuple[str, ...] | None = None
+    socket_option: list[str] | None = None
 
     @property
     def name(self) -> str:

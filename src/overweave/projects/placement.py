@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from overweave.core.errors import Refused, UsageError
+from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
 from overweave.core.wording import join_first_items, split_comma_list
 from overweave.inventory.hosts_option import parse_host
@@ -23,28 +24,39 @@ class Place(NamedTuple):
     why: str
 
 
+def _find_service(option: str, word: str, bundles: Sequence[Bundle]) -> tuple[str, str]:
+    """Return the project and the service for SERVICE or PROJECT/SERVICE. Raises `UsageError`."""
+    project, _, service = word.rpartition("/")
+    owners = [b.name for b in bundles if service in b.services and project in ("", b.name)]
+    if len(owners) != 1:
+        known = [f"{b.name}/{name}" if bundles[1:] else name for b in bundles for name in b.services]
+        problem = "several projects have" if owners else "there is no active service"
+        raise UsageError(f"{option}: {problem} {word!r}", hint=f"take one of {join_first_items(known, 30)}")
+    return owners[0], service
+
+
+def parse_socket_users(options: Sequence[str], bundles: Sequence[Bundle]) -> dict[str, list[str]]:
+    """Return the services of --fleet-socket by project. Raises `UsageError`."""
+    if list(options) == ["none"]:
+        return {bundle.name: [] for bundle in bundles}
+    return group_by_key(_find_service("--fleet-socket", word, bundles) for word in split_comma_list(*options))
+
+
 def parse_places(options: Sequence[str], bundles: Sequence[Bundle], fleet: Fleet) -> dict[str, Wishes]:
     """Return the values of --place by project. Raises `UsageError`."""
     wishes: dict[str, dict[str, list[str]]] = {bundle.name: {} for bundle in bundles}
     names = {host.access.address: host.name for host in fleet.hosts} | {name: name for name in fleet.names}
     for option in options:
         target, _, listed = option.partition("=")
-        project, _, service = target.rpartition("/")
-        owners = [b.name for b in bundles if service in b.services and project in ("", b.name)]
+        project, service = _find_service("--place", target, bundles)
         if not (hosts := split_comma_list(listed)):
             raise UsageError(f"--place {option!r} names no host", hint="as in --place api=web1,web2")
-        if len(owners) != 1:
-            known = [f"{b.name}/{name}" if bundles[1:] else name for b in bundles for name in b.services]
-            problem = "several projects have" if owners else "there is no active service"
-            raise UsageError(
-                f"--place: {problem} {target!r}", hint=f"take one of {join_first_items(known, 30)}"
-            )
         for host in hosts:
             if not (name := names.get(host) or names.get(parse_host(host).name)):
                 raise UsageError(
                     f"--place: {host!r} is no host", hint=f"take one of {join_first_items(fleet.names, 30)}"
                 )
-            wishes[owners[0]].setdefault(service, []).append(name)
+            wishes[project].setdefault(service, []).append(name)
     return dict(wishes)
 
 

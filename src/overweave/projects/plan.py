@@ -14,6 +14,7 @@ from overweave.agent.model.shipping import (
 )
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
+from overweave.overlay.doctor.proxies import Located
 from overweave.remote.steps import Plan, Stage, Step, abbreviate_names, make_plan
 
 from .facts import States, find_placement
@@ -21,6 +22,7 @@ from .images import plan_images
 from .model import HEALTH_CONDITION, JOB_CONDITION, Bundle
 from .moves import plan_data
 from .placement import Place, Wishes, place_services
+from .proxies import foresee_containers
 from .shipment import Shipment, pack_services
 from .steps import (
     AwaitServices,
@@ -68,6 +70,7 @@ class ProjectPlan:
     preparation: Plan
     changes: Plan
     notes: Sequence[str]
+    containers: Sequence[Located] = field(repr=False)
 
 
 class ProjectPlanner:
@@ -140,7 +143,14 @@ class ProjectPlanner:
             Stage("clean-up", (*late, *self._plan_cleanup(files, starts, rewritten))),
         )
         preparation = make_plan(Stage("checks", (*checks, *self._plan_room_checks())), *images)
-        return ProjectPlan(self._bundle.name, self._places, preparation, changes, self._notes)
+        return ProjectPlan(
+            self._bundle.name,
+            self._places,
+            preparation,
+            changes,
+            self._notes,
+            foresee_containers(self._bundle, self._hosts),
+        )
 
     def _pack(self, host: str, names: Collection[str]) -> Shipment:
         anonymous = [
@@ -193,6 +203,7 @@ class ProjectPlanner:
                     for name in storage.services
                 }
             ),
+            fleet_socket=list(self._bundle.fleet_socket or ()),
             is_down=False,
         )
         placement["serial"] += any(state.record["placement"] != placement for state in self._states.values())

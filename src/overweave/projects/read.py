@@ -18,7 +18,6 @@ from overweave.agent.model.shipping import (
     WRITABLE,
 )
 from overweave.core.compose import ComposeProject, ComposeSource
-from overweave.core.declared_networks import COMPOSE_KEY_LABEL
 from overweave.core.grouping import group_by_key
 from overweave.inventory.compose.loader import ProjectLoader
 from overweave.inventory.compose.normalize import (
@@ -198,11 +197,7 @@ class _BundleReader:
             self._secrets |= pick_secrets(index_settings(definition.body.get("environment")), by_name=True)
         mounts = {target: self._read_mount(mount) for target, mount in (body.get("volumes") or {}).items()}
         endpoints = map(index_settings, (body.get("networks") or {}).values())
-        networks = [
-            n.name
-            for n in self._summary.networks
-            if n.labels[COMPOSE_KEY_LABEL] in (body.get("networks") or ())
-        ]
+        networks = tuple(self._summary.network_names.get(key, key) for key in body.get("networks") or ())
         return Service(
             image=image,
             platform=str(body.get("platform") or ""),
@@ -230,9 +225,15 @@ class _BundleReader:
                 self._variables.get_values(variables),
                 [mount.key for mount in mounts.values()],
                 networks,
-                self._summary.external,
             ),
             content=self._compute_digest(content, sorted(attached)),
+            labels={
+                str(key): str(value or "")
+                for definition in body["definitions"]
+                for key, value in index_settings(definition.body.get("labels")).items()
+            },
+            networks=networks,
+            is_in_host_network=body.get("network_mode") == "host",
         )
 
     def _read_mount(self, mount: dict[str, Any]) -> Mount:

@@ -16,6 +16,7 @@ from overweave.agent.model.placement import (
     locate_mount,
     make_volume_name,
 )
+from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.agent.model.shipping import (
     CONTROL,
     READ_ONLY,
@@ -204,6 +205,16 @@ def _override_service(
         for key in sorted(anonymous)
         if key.startswith(prefix)
     )
+    if name in (bundle.fleet_socket or ()):
+        socket = {
+            "type": "bind",
+            "source": API_SOCKET,
+            "read_only": True,
+            "bind": {"create_host_path": False},
+        }
+        mounts += (
+            socket | {"target": target} for target in service.socket_targets or ["/var/run/docker.sock"]
+        )
     if any(mounts):
         yield f"volumes: {_to_yaml(list(filter(None, mounts)))}"
 

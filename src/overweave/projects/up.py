@@ -10,13 +10,14 @@ from overweave.agent.model.shipping import (
     WRITE,
 )
 from overweave.core.errors import Refused, raise_refusals
-from overweave.core.findings import Severity, findings_to_refusals
+from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.hosts.deployment import deploy_all_networks
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.facts.base.parsing import translate_parse_errors
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, make_plan
 
 from .compose_program import (
@@ -26,10 +27,11 @@ from .compose_program import (
     check_compose,
     gather_compose,
 )
-from .facts import DataState, HostState
+from .facts import DataState, HostState, find_placement
 from .model import Bundle
 from .placement import Wishes
 from .plan import FileChanges, ProjectPlan, ProjectPlanner, UpOptions
+from .proxies import check_planned_proxies, give_fleet_socket, require_fleet_socket
 from .remote import NoPython
 from .shipment import choose_folder
 
@@ -47,6 +49,11 @@ class UpPlan:
     adopts: bool
     is_complete: bool
 
+    def list_warnings(self, facts: FleetFacts) -> list[Finding]:
+        return check_planned_proxies(
+            facts, [located for project in self.projects for located in project.containers]
+        )
+
 
 def plan_up(
     session: Session, bundles: Sequence[Bundle], wishes: Mapping[str, Wishes], options: UpOptions
@@ -59,6 +66,9 @@ def plan_up(
     projects, all_states = [], list[HostState]()
     for bundle in bundles:
         states = _gather_states(session, bundle, engines)
+        bundle = give_fleet_socket(bundle, find_placement(states)["fleet_socket"])
+        if bundle.fleet_socket:
+            session.continue_with(require_fleet_socket(session.fleet))
         planner = ProjectPlanner(bundle, states, wishes[bundle.name], options, old)
         projects.append(planner.plan_project(_compare_files(session, bundle, states, planner)))
         all_states += states.values()

@@ -28,12 +28,14 @@ class Placement(TypedDict):
     - ``services``: their hosts, in the order in which the services start.
     - ``jobs``: the services that need no running container.
     - ``stateful``: the services that can write to a volume or a folder.
+    - ``fleet_socket``: those that have it in place of Docker's socket.
     """
 
     serial: int
     services: dict[str, list[str]]
     jobs: list[str]
     stateful: list[str]
+    fleet_socket: list[str]
     is_down: bool
 
 
@@ -98,7 +100,7 @@ class ServiceContainer(NamedTuple):
 
 
 def make_empty_record() -> ProjectRecord:
-    placement = Placement(serial=0, services={}, jobs=[], stateful=[], is_down=False)
+    placement = Placement(serial=0, services={}, jobs=[], stateful=[], fleet_socket=[], is_down=False)
     return ProjectRecord(
         version=FORMAT_VERSION,
         placement=placement,

@@ -1,6 +1,7 @@
 """The monitor: repeats the probes of `fab check` on its host, and serves the result. It changes nothing.
 
 One thread measures. Two more answer Prometheus and the other monitors, so that a round that hangs shows.
+Another one exchanges containers for the fleet socket.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.check.survey import ContainerSurveyor
+from overweave.agent.fleet_socket.exchange import ContainerExchange
 from overweave.agent.model.records import NO_PEER, Host, Listing, ProbeSettings, Result, load_json_text
 from overweave.agent.runtime.fleet_keys import KeyFiles
 from overweave.agent.runtime.loop import EventLoop
@@ -59,6 +61,7 @@ class Monitor:
         textfile = config.textfile and os.path.join(config.textfile, TEXTFILE)
         self._output = VerdictPublisher(self._host, os.path.join(folder, STATE_FILE), textfile)
         self._prober = RoundScheduler(config.settings, self._surveys, self._output)
+        self._exchange = ContainerExchange(config.settings, config.peer_port, keys)
 
     def run(self) -> None:
         """Start serving metrics and the other monitors, then run rounds of probes until the process stops."""
@@ -69,9 +72,15 @@ class Monitor:
             config.port,
             partial(answer_metrics_request, lambda: format_monitor_metrics(self._output.state)),
         )
-        _listen_or_exit(peers, config.settings.local_host.inner_address, config.peer_port, self._answer_peer)
+        _listen_or_exit(
+            peers,
+            config.settings.local_host.inner_address,
+            config.peer_port,
+            self._answer_peer,
+            self._exchange.take_over,
+        )
         self._watch_for_hung_round(scraping)
-        for loop in (scraping, peers):
+        for loop in (self._exchange, scraping, peers):
             threading.Thread(target=loop.run, daemon=True).start()
         self._output.start()
         notify_systemd("READY=1")
@@ -103,7 +112,8 @@ class Monitor:
         """
         if (change_time := os.stat(self._config_path).st_ctime_ns) != self._written:
             self._written = change_time
-            self._prober.apply_settings(_read_config(self._config_path).settings)
+            self._exchange.settings = settings = _read_config(self._config_path).settings
+            self._prober.apply_settings(settings)
 
     def _fetch_peer_listings(
         self, hosts: Sequence[Host], max_age_seconds: int
@@ -166,11 +176,15 @@ def _read_config(path: str) -> MonitorConfig:
 
 
 def _listen_or_exit(
-    loop: EventLoop, address: str, port: int, answer: Callable[[bytes], bytes | None]
+    loop: EventLoop,
+    address: str,
+    port: int,
+    answer: Callable[[bytes], bytes | None],
+    take_over: Callable[..., bool] | None = None,
 ) -> None:
     """Serve TCP requests with the ``answer`` callback, or exit with a message if the port can't be opened."""
     try:
-        RequestServer(loop, address, port, answer)
+        RequestServer(loop, address, port, answer, take_over=take_over)
     except OSError as e:
         raise SystemExit(f"can't listen at {address}, TCP {port}: {e.strerror}") from None
 

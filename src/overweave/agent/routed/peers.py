@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import hashlib
 import hmac
 import os
 import socket
@@ -28,33 +27,24 @@ from overweave.agent.linux.sockets import get_address_family
 from overweave.agent.model.routed_config import RoutedMember
 from overweave.agent.runtime.loop import MAX_BURST, EventLoop
 from overweave.agent.runtime.server import open_server_socket
+from overweave.agent.runtime.signed_stream import (
+    HOST_ALIVE_ERRNOS,
+    KEEP_LIST_SECONDS,
+    MAC_BYTES,
+    NONCE_BYTES,
+    SignedListStream,
+    compute_hmac,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
 
     ReadKeys = Callable[[], Sequence[bytes]]
 
-NONCE_BYTES, MAC_BYTES = 16, 32
 REQUEST = struct.Struct(f"!H{NONCE_BYTES}s{MAC_BYTES}s")
-LIST_HEADER = struct.Struct(f"!I{MAC_BYTES}s")
-MAX_LIST_BYTES = 4 << 20
-"""The size limit of a list, which has room for 20,000 containers."""
 MAX_UNAUTHENTICATED = 512
 """The limit on connections that have not proven the key yet. The oldest is closed to make room."""
 CONNECT_SECONDS, MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 4.0, 0.1, 5.0
-KEEP_LIST_SECONDS = 60.0
-"""How long a peer's list is kept after it closes or refuses the connection. Such a host is alive, and so are
-its containers."""
-HOST_ALIVE_ERRNOS = (0, errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE)
-
-
-def _compute_hmac(key: bytes, purpose: bytes, publisher: int, *parts: bytes) -> bytes:
-    """Return the HMAC-SHA256 of the message type ``purpose``, the host number ``publisher`` and the
-    ``parts``.
-
-    They are joined without separators, which is safe because each message type has parts of fixed sizes.
-    """
-    return hmac.digest(key, b"".join((purpose, struct.pack("!H", publisher), *parts)), "sha256")
 
 
 def build_subscribe_request(
@@ -62,44 +52,8 @@ def build_subscribe_request(
 ) -> bytes:
     """Build the request for another host's container list, which answers its ``challenge`` with an HMAC of
     the shared ``key``. ``publisher`` and ``subscriber`` are host numbers."""
-    proof = _compute_hmac(key, b"subscribe", publisher, challenge, nonce, struct.pack("!H", subscriber))
+    proof = compute_hmac(key, b"subscribe", publisher, challenge, nonce, struct.pack("!H", subscriber))
     return REQUEST.pack(subscriber, nonce, proof)
-
-
-class SignedListStream:
-    """A signer or verifier of the container lists that one host sends to another on one connection. Each side
-    has its own instance."""
-
-    def __init__(self, key: bytes, publisher: int, challenge: bytes, nonce: bytes) -> None:
-        self.key = key
-        self._sign = partial(_compute_hmac, key, b"list", publisher, challenge, nonce)
-        self._count = 0
-        self._buffer = bytearray()
-
-    def _compute_next_mac(self, body: bytes) -> bytes:
-        """Return the HMAC of the next message, which covers its position in the stream to prevent replays."""
-        self._count += 1
-        return self._sign(struct.pack("!Q", self._count), hashlib.sha256(body).digest())
-
-    def build_frame(self, body: bytes) -> bytes:
-        """Return an encoded container list with its size and HMAC in front."""
-        return LIST_HEADER.pack(len(body), self._compute_next_mac(body)) + body
-
-    def read(self, chunk: bytes) -> Iterator[bytes]:
-        """Buffer received bytes, and yield each container list that is now complete. Raises `ValueError` for
-        a wrong HMAC or an oversized list."""
-        self._buffer += chunk
-        while len(self._buffer) >= LIST_HEADER.size:
-            size, mac = LIST_HEADER.unpack_from(self._buffer)
-            if size > MAX_LIST_BYTES:
-                raise ValueError(f"its list has more than {MAX_LIST_BYTES >> 20} MiB")
-            if len(self._buffer) < LIST_HEADER.size + size:
-                return
-            body = bytes(self._buffer[LIST_HEADER.size : LIST_HEADER.size + size])
-            del self._buffer[: LIST_HEADER.size + size]
-            if not hmac.compare_digest(mac, self._compute_next_mac(body)):
-                raise ValueError("it has another key, or another slice")
-            yield body
 
 
 class _Subscriber:

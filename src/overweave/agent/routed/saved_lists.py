@@ -11,8 +11,9 @@ import os
 import time
 from typing import TYPE_CHECKING
 
+from overweave.agent.runtime.signed_stream import KEEP_LIST_SECONDS
+
 from .errors import RUN_FOLDER
-from .peers import KEEP_LIST_SECONDS
 
 if TYPE_CHECKING:
     from overweave.agent.model.routed_config import RoutedMember

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from io import BufferedRWPair
 
 SOCKET = "/var/run/docker.sock"
+NOT_RUNNING = "the engine does not run"
 
 
 class EngineError(Exception):
@@ -64,7 +65,7 @@ class EngineClient:
 
     def _connect(self) -> socket.socket:
         if _would_activate_engine():
-            raise EngineError("the engine does not run")
+            raise EngineError(NOT_RUNNING)
         with socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(self._seconds)
             sock.connect(SOCKET)

@@ -46,16 +46,18 @@ class RequestServer:
         port: int,
         answer: Callable[[bytes], bytes | None],
         seconds: float = MAX_CONNECTION_SECONDS,
+        take_over: Callable[[socket.socket, bytes], bool] | None = None,
     ) -> None:
         """Start listening, with connections limited to ``seconds``. Raises `OSError` if the port is taken.
 
         ``answer`` gets what a client has sent so far, and returns the reply, or None while the request is
-        incomplete.
+        incomplete. ``take_over`` is asked before it, and returns whether it has kept a copy of the
+        connection.
         """
         self._loop, self._answer, self._seconds = loop, answer, seconds
         self._clients: dict[socket.socket, bytes] = {}
         self._accepted: dict[socket.socket, tuple[str, float]] = {}
-        self._expiring = False
+        self._expiring, self._take_over = False, take_over
         self.socket = open_server_socket(address, port)
         loop.on_readable(self.socket, self._accept_clients)
 
@@ -100,7 +102,11 @@ class RequestServer:
         except OSError:
             chunk = b""
         request = self._clients[client] = self._clients[client] + chunk
-        if not chunk or len(request) > MAX_REQUEST_BYTES:
+        if (
+            not chunk
+            or len(request) > MAX_REQUEST_BYTES
+            or (self._take_over and self._take_over(client, request))
+        ):
             self._close_client(client)
         elif (answer := self._answer(request)) is not None:
             self._clients[client] = answer

@@ -33,7 +33,7 @@ from overweave.overlay import deploy
 from overweave.overlay.check.run import check_projects
 from overweave.projects.check import check_placements
 from overweave.projects.model import Bundle
-from overweave.projects.placement import parse_places
+from overweave.projects.placement import parse_places, parse_socket_users
 from overweave.projects.plan import UpOptions
 from overweave.projects.read import read_bundle
 from overweave.projects.steps import ServiceStep
@@ -48,11 +48,14 @@ UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes")
 @cluster_task(
     section=Section.START,
     featured=3,
-    iterable=["compose", "place"],
+    iterable=["compose", "place", "fleet_socket"],
     help=PROJECT_HELP
     | {
         "place": "the hosts of a service, as in api=web1,web2 or PROJECT/api=web1; repeat it for more "
         "services",
+        "fleet-socket": "give this service, such as Traefik, a read-only socket with all hosts' containers "
+        "in "
+        "place of Docker's; it keeps that until you say `none`",
         "move-data": "stop a service that changes its host, and copy its volumes and folders; the source "
         "stays",
         "leave-data": "let a service change its host without the data that is not moved",
@@ -69,6 +72,7 @@ def up(
     compose: list[str] | None = None,
     project: str = "",
     place: list[str] | None = None,
+    fleet_socket: list[str] | None = None,
     move_data: bool = False,
     leave_data: bool = False,
     pull: bool = False,
@@ -96,6 +100,11 @@ def up(
         progress("", "warning: there is an inventory already, so none is written")
     progress("", "reading the Compose files")
     sources, bundles = _read_bundles(wanted, compose, project)
+    users = parse_socket_users(fleet_socket or (), bundles)
+    bundles = [
+        replace(bundle, fleet_socket=source.fleet_socket, socket_option=users.get(bundle.name))
+        for source, bundle in zip(sources, bundles, strict=True)
+    ]
     wishes = parse_places(place or (), bundles, wanted)
     for source, bundle in zip(sources, bundles, strict=True):
         listed, given = dict(source.place), wishes[bundle.name]
@@ -114,8 +123,14 @@ def up(
             further = preview_further_networks(session, summaries, replace_network=replaces or planned.adopts)
             plan = Plan(main.stages + further.stages + planned.plan.stages)
             run.show(
-                Group(run.render_plan(plan), *render_placements(planned.projects)),
-                data.plan(plan, placements=placements_to_json(planned.projects)),
+                Group(
+                    run.render_plan(plan, planned.list_warnings(facts)), *render_placements(planned.projects)
+                ),
+                data.plan(
+                    plan,
+                    findings=(*checked.findings, *planned.list_warnings(facts)),
+                    placements=placements_to_json(planned.projects),
+                ),
             )
             return
         planned, plan, proof = run_up(
@@ -183,7 +198,12 @@ def _confirm_once(run: TaskRun) -> Callable[[UpPlan, Plan], None]:
             step.restarts or step.destructive for step in new.steps
         ):
             shown.append(places)
-            run.print(Group(run.render_plan(new), *render_placements(planned.projects)))
+            run.print(
+                Group(
+                    run.render_plan(new, planned.list_warnings(run.session.found)),
+                    *render_placements(planned.projects),
+                )
+            )
         asking(run.session, yes=run.options.yes, stderr=run.files.on_stdout, prints=False)(new)
         if stopped := [
             f"{name} on {step.host}"

@@ -56,6 +56,7 @@ class NetworkReader:
 
     def __init__(self, model: Mapping[str, Any], file: Path, hosts: tuple[str, ...]) -> None:
         self.external: list[str] = []
+        self.names: dict[str, str] = {}
         self.notes: list[str] = []
         self._model, self._file, self._hosts, self._key = model, file, hosts, ""
 
@@ -84,9 +85,10 @@ class NetworkReader:
         if isinstance(external, dict) or self._read_flag(external):
             named = external if isinstance(external, dict) else network
             self.external.append(to_safe_line(named.get("name") or self._key))
+            self.names[self._key] = self.external[-1]
             return None
         project = self._model["name"]
-        name = network.get("name") or f"{project}_{self._key}"
+        self.names[self._key] = name = network.get("name") or f"{project}_{self._key}"
         if not re.fullmatch(NAME_PATTERN, str(name)) or name in PREDEFINED_NETWORKS:
             hint = "give it a `name:` of up to 63 letters, digits, '.', '_' and '-'"
             raise self._make_error(name, "a network across hosts can't have its name", hint)

@@ -117,7 +117,9 @@ def read_project(source: ComposeSource, hosts: Sequence[str]) -> ComposeProject:
     # The project's folder may have another name on the hosts.
     command = shlex.join(("docker", "compose", "-p", name, *found.options, "up", "-d", "--no-deps"))
     groups = group_services(model, command)
-    return ComposeProject(name, networks, tuple(reader.external), groups, tuple(reader.notes), of_shell)
+    return ComposeProject(
+        name, networks, tuple(reader.external), groups, tuple(reader.notes), of_shell, reader.names
+    )
 
 
 def _find_default_files(folder: Path, variables: Variables) -> list[Path]:

@@ -19,6 +19,7 @@ from . import (
     monitors,
     networks,
     projects,
+    proxies,
     tunnel,
 )
 from .fault import Fault
@@ -42,6 +43,7 @@ CHECKS: tuple[Check, ...] = (
     containers.check_sidecars,
     projects.check_undeployed_networks,
     projects.check_split_volumes,
+    proxies.check_proxies,
     leftovers.check_leftover_devices,
     leftovers.check_leftover_namespaces,
     engines.check_boot_units,

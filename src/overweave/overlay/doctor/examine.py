@@ -13,7 +13,7 @@ from overweave.overlay.engines.dead_engine import get_fatal_log_line
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_machines
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.layers import NO_RELAYS, Relays, is_lost_peer_error
+from overweave.overlay.layers import NO_RELAYS, Relays, is_lost_peer_error, rank_finding
 from overweave.overlay.preflight.migration import check_no_migration_running
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.connections import get_configured_relays
@@ -25,11 +25,12 @@ from overweave.remote.facts.live import Live
 from .checks import run_doctor_checks
 from .endpoints import gather_aliases
 from .fault import FAULT_GRACE_SECONDS, Checkup, Fault, fold_fault_effects
+from .fleet_socket import examine_fleet_sockets
 from .lower_layers import find_hanging_host_outages, probe_for_dead_paths
 
 CHANGING_ERROR_SECONDS = 20.0
 """For how long a host may go from one error to the next, as it does while its engine starts."""
-CONTAINER_CHECKS = ("containers.", "endpoints.", "rows.", "vxlan.")
+CONTAINER_CHECKS = ("containers.", "endpoints.", "proxy.", "rows.", "socket.", "vxlan.")
 """Checks whose errors come and go with containers. A busy, healthy host may have another one in each pass."""
 
 
@@ -50,7 +51,8 @@ def examine(session: Session, facts: FleetFacts | None = None) -> tuple[Checkup,
         passes."""
         nonlocal live
         live = replace(gathered, facts=replace(gathered.facts, machines=machines), aliases=aliases)
-        return run_doctor_checks(live)
+        faults = (*run_doctor_checks(live), *examine_fleet_sockets(session, live.facts))
+        return sorted(faults, key=lambda fault: rank_finding(fault.finding))
 
     first_pass, relays = run_pass(live), get_configured_relays(live.facts)
     if any(fault.moment and _needs_recheck(fault) for fault in fold_fault_effects(first_pass, relays)):

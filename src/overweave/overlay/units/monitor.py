@@ -35,7 +35,10 @@ from overweave.remote.facts.installed.monitor import (
 )
 from overweave.remote.facts.installed.tunnel import INTERFACE
 from overweave.remote.steps import Plan, Stage, Step, WriteSecret, make_plan
+from overweave.remote.steps.fleet_socket import build_socket_removal
 from overweave.remote.steps.monitor import RunMonitor, StartMonitor, build_monitor_removal
+
+from .fleet_socket import plan_fleet_socket
 
 START_SCRIPT = f"""\
 {FIND_PYTHON}[ "$python" ] || {{ echo "{NO_PYTHON}"; exit 1; }}
@@ -73,7 +76,10 @@ def resolve_monitor(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
         if wanted.decided
         else _pick_most_common(installed.options for installed in installed_monitors) or wanted
     )
-    return replace(fleet, monitor=replace(options, key=key))
+    socket = wanted.fleet_socket
+    if socket is None and any(installed.has_socket for installed in installed_monitors):
+        socket = True
+    return replace(fleet, monitor=replace(options, key=key, fleet_socket=socket))
 
 
 def _pick_most_common(values: Iterable[T | None]) -> T | None:
@@ -153,6 +159,7 @@ def plan_monitor_update(facts: FleetFacts) -> Plan:
             if installed_settings
             else settings
         )
+        steps += plan_fleet_socket(name, installed, is_wanted=bool(monitor.fleet_socket))
         run_step = _make_run_monitor_step(name, monitor, installed, wanted, addresses[name])
         steps += (
             [run_step]
@@ -208,7 +215,10 @@ def plan_monitor_removal(facts: FleetFacts, names: Collection[str], why: str) ->
         build_monitor_removal(name, why, _get_textfile_path(installed.options))
         for name, installed in installed_monitors.items()
     )
-    return make_plan(Stage("monitors", tuple(steps)))
+    sockets = (
+        build_socket_removal(name, why) for name, found in installed_monitors.items() if found.has_socket
+    )
+    return make_plan(Stage("monitors", (*sockets, *steps)))
 
 
 def list_unnamed_monitors(facts: FleetFacts) -> list[str]:

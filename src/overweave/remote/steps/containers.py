@@ -262,7 +262,8 @@ class FinishBoot(MoveStep):
 
 @frozen
 class RestartSidecar(Repair):
-    """Restart a container that has `--network container:X`, so that it joins X's current namespace."""
+    """Restart a container that has `--network container:X`, so that it joins X's current namespace, or one
+    whose mounted socket was made anew."""
 
     container: str
 

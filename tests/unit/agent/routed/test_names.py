@@ -34,7 +34,7 @@ from overweave.agent.routed.names import (
     encode_containers,
     parse_containers,
 )
-from overweave.agent.routed.peers import LIST_HEADER, MAX_LIST_BYTES, SignedListStream
+from overweave.agent.runtime.signed_stream import LIST_HEADER, MAX_LIST_BYTES, SignedListStream
 
 SLICES = (IPv4Network("10.211.2.0/24"), IPv6Network("fd4f:5700:0:2::/64"))
 KEY, CHALLENGE, NONCE = b"k" * 32, b"c" * 16, b"n" * 16

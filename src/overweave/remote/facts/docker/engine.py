@@ -54,6 +54,7 @@ class Container:
       of the engine is what stops it.
     - ``mode``: the network with which it was created, as in ``--network``.
     - ``has_data``: whether it writes to a volume, or to a folder of the host where servers keep their data.
+    - ``socket``: the host's path of the Docker socket or fleet socket that it has mounted, if any.
     """
 
     name: str
@@ -66,6 +67,7 @@ class Container:
     mode: str = ""
     id: str = field(default="", compare=False)
     has_data: bool = False
+    socket: str = ""
 
 
 @frozen
@@ -322,6 +324,14 @@ def _parse_container(raw: Json, engine: EngineReader, images: dict[str, str]) ->
         paused=raw.get("State") == "paused",
         mode=get_text_at(raw, "HostConfig", "NetworkMode"),
         id=get_text_at(raw, "Id"),
+        socket=next(
+            (
+                source
+                for mount in require_list(raw.get("Mounts"))
+                if (source := get_text_at(mount, "Source")).endswith("/docker.sock")
+            ),
+            "",
+        ),
         has_data=any(
             mount.get("Type") == "volume" or get_text_at(mount, "Destination").startswith(DATA_FOLDERS)
             for mount in require_list(raw.get("Mounts"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from overweave.agent.model import shared_containers
 from overweave.agent.model.records import ProbeSettings, is_ip, load_json_text
 from overweave.core.command import CommandResult, query_file
 from overweave.core.frozen import frozen
@@ -24,6 +25,11 @@ OPTIONS = f"{FOLDER}/options.json"
 OPTION_KEYS = ("address", "port", "textfile", "peer_port")
 KEY = f"{FOLDER}/key"
 FILES = (START, PROGRAM, CONFIG, OPTIONS, UNIT_FILE)
+SOCKET_NAME = "overweave-socket"
+SOCKET_FILES = (
+    shared_containers.PROGRAM,
+    *(f"/etc/systemd/system/{SOCKET_NAME}.{kind}" for kind in ("socket", "service")),
+)
 
 
 @frozen
@@ -36,6 +42,10 @@ class MonitorFacts(ServiceFacts):
 
     options: Monitor | None = None
     settings: ProbeSettings | None = None
+
+    @property
+    def has_socket(self) -> bool:
+        return any(path in self.digests for path in SOCKET_FILES)
 
 
 def _parse_options(text: str) -> Monitor | None:
@@ -66,11 +76,11 @@ def _parse_settings(text: str) -> ProbeSettings | None:
 @define_question(
     query_file('head -c 4096 "$1"', OPTIONS),
     query_file('head -c 4194304 "$1"', CONFIG),
-    *build_service_queries(UNIT_FILE, KEY, FILES),
+    *build_service_queries(UNIT_FILE, KEY, FILES + SOCKET_FILES),
 )
 def question(options: CommandResult, config: CommandResult, *service: CommandResult) -> MonitorFacts:
     """Read the monitor's options, settings and service state from a host."""
-    fields = parse_service_fields(FILES, *service)
+    fields = parse_service_fields(FILES + SOCKET_FILES, *service)
     return MonitorFacts(
         **fields, options=_parse_options(options.stdout), settings=_parse_settings(config.stdout)
     )

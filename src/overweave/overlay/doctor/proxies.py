@@ -1,0 +1,105 @@
+"""The traps of proxies that read container labels. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from shlex import quote
+
+from overweave.agent.model.policy import SERVICE_LABEL
+from overweave.agent.model.records import SWARM_TASK_LABEL
+from overweave.agent.model.shared_containers import API_SOCKET
+from overweave.core.findings import Finding, error, warning
+from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
+from overweave.remote.facts.docker.engine import Container
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.live import Live
+from overweave.remote.steps import abbreviate_names
+
+from .fault import Fault
+from .places import Places
+
+LABELS_BY_PROGRAM = {"traefik": "traefik.", "caddy-docker-proxy": "caddy", "prometheus": "prometheus"}
+"""The last part of an image's name, and how the labels for that program begin."""
+ROUTER_RULE = re.compile(r"traefik\.((?:http|tcp)\.routers\.[^.]+)\.rule", re.IGNORECASE)
+Located = tuple[str, Container]
+
+
+def list_running(facts: FleetFacts) -> list[Located]:
+    return [(host, c) for host, engine in facts.engines.items() for c in engine.containers if c.running]
+
+
+def check_proxies(live: Live, places: Places) -> Iterator[Fault]:
+    yield from map(Fault, find_proxy_problems(list_running(live.facts)))
+
+
+def find_proxy_problems(containers: Sequence[Located]) -> Iterator[Finding]:
+    """Report proxies that can't see the containers with their labels, and routers with several rules."""
+    programs = (
+        (re.split("[:@]", c.image.rpartition("/")[2])[0], (host, c)) for host, c in containers if c.socket
+    )
+    for program, proxies in group_by_key(programs).items():
+        if not (prefix := LABELS_BY_PROGRAM.get(program)):
+            continue
+        labelled = [
+            (host, c)
+            for host, c in containers
+            if any(key.startswith(prefix) for key in c.labels)
+            and c.labels.get(f"{program}.enable") != "false"
+            and SWARM_TASK_LABEL not in c.labels
+        ]
+        views = [(proxy, [other for other in labelled if _can_see(proxy, other)]) for proxy in proxies]
+        served = {_describe(other) for _, seen in views for other in seen}
+        for (host, proxy), seen in views:
+            missed = [_describe(other) for other in labelled if _describe(other) not in served]
+            if missed and proxy.socket != API_SOCKET:
+                yield _warn_of_local_socket(host, proxy, missed)
+            yield from _find_router_conflicts(host, proxy, seen if program == "traefik" else ())
+
+
+def _describe(located: Located) -> str:
+    return to_safe_line(f"{located[1].name} on {located[0]}")
+
+
+def _can_see(proxy: Located, other: Located) -> bool:
+    if proxy[1].socket != API_SOCKET:
+        return proxy[0] == other[0]
+    shared = {*proxy[1].networks} & {*other[1].networks}
+    return bool(shared if proxy[0] == other[0] else shared - {"bridge", "host"})
+
+
+def _warn_of_local_socket(host: str, proxy: Container, missed: list[str]) -> Finding:
+    service = to_safe_line(proxy.labels.get(SERVICE_LABEL, ""))
+    finding = warning(
+        "proxy.socket",
+        f"{to_safe_line(proxy.name)} has Docker's own socket, and does not see the labels of "
+        f"{abbreviate_names(missed)}",
+        matters="a proxy answers 404 for them",
+        fix=f"`fab up --fleet-socket {quote(service)}`, or `fleet_socket: [{service}]` for its project in "
+        "the inventory"
+        if service
+        else f"deploy `monitor: {{fleet_socket: true}}`, and mount {API_SOCKET} in place of that socket",
+        host=host,
+    )
+    return replace(finding, containers=(proxy.name,))
+
+
+def _find_router_conflicts(host: str, proxy: Container, seen: Sequence[Located]) -> Iterator[Finding]:
+    claims = group_by_key(
+        (match[1], (rule, _describe(other)))
+        for other in seen
+        for key, rule in other[1].labels.items()
+        if (match := ROUTER_RULE.fullmatch(key))
+    )
+    for router, rules in claims.items():
+        if len(owners := dict(rules)) > 1:
+            yield (error if proxy.socket == API_SOCKET else warning)(
+                "proxy.router",
+                f"{abbreviate_names(sorted(owners.values()))} have different rules for "
+                f"{to_safe_line(router)}",
+                matters=f"{to_safe_line(proxy.name)} drops that router, and answers 404 for all of them",
+                fix="give each router a name of its own",
+                host=host,
+            )

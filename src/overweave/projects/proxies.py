@@ -1,0 +1,82 @@
+"""Chooses the services that get the fleet socket, and foresees the problems of proxies. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
+from overweave.agent.model.shared_containers import API_SOCKET
+from overweave.core.errors import Refused, UsageError
+from overweave.core.findings import Finding, Severity
+from overweave.core.model import Fleet, Monitor
+from overweave.overlay.doctor.proxies import Located, find_proxy_problems, list_running
+from overweave.remote.facts.docker.engine import Container
+from overweave.remote.facts.fleet import FleetFacts
+
+from .model import Bundle
+
+
+def give_fleet_socket(bundle: Bundle, recorded: Iterable[str]) -> Bundle:
+    """Return the project with the socket for the services that the user names, or else for those that have
+    it."""
+    kept = (
+        bundle.services.keys() & recorded
+        if bundle.fleet_socket is None
+        else {*bundle.fleet_socket} - {*bundle.inactive}
+    )
+    names = [] if bundle.socket_option == [] else sorted(kept.union(bundle.socket_option or ()))
+    services = dict(bundle.services)
+    for name in names:
+        if name not in services:
+            raise UsageError(
+                f"`fleet_socket:` names {name}, which is no service of {bundle.name}",
+                hint="correct the inventory",
+            )
+        if services[name].is_in_host_network:
+            raise Refused(
+                f"service {name} is in its host's network, and the fleet socket would show it no other "
+                "host's containers",
+                hint="put it on their network, and publish its ports",
+            )
+        if any(mount.key in ("path:/run", "path:/var/run") for mount in services[name].mounts.values()):
+            raise Refused(
+                f"service {name} mounts the folder that has Docker's socket",
+                hint="mount only /var/run/docker.sock",
+            )
+        services[name] = replace(services[name], settings=f"{services[name].settings} with the fleet socket")
+    return replace(bundle, services=services, fleet_socket=tuple(names))
+
+
+def require_fleet_socket(fleet: Fleet) -> Fleet:
+    """Return the fleet with the socket, and with the monitors that feed it."""
+    monitor = fleet.monitor or Monitor()
+    if not monitor.on or monitor.fleet_socket is False:
+        raise UsageError(
+            "a service needs the fleet socket, and the monitor or its socket is turned off",
+            hint="leave that setting out",
+        )
+    return replace(fleet, monitor=replace(monitor, fleet_socket=True))
+
+
+def foresee_containers(bundle: Bundle, places: Mapping[str, Sequence[str]]) -> list[Located]:
+    """Return a container for each service and host, as far as proxies care."""
+    found = []
+    for name, service in bundle.services.items():
+        socket = API_SOCKET if name in (bundle.fleet_socket or ()) else next(iter(service.socket_targets), "")
+        labels = {**service.labels, PROJECT_LABEL: bundle.name, SERVICE_LABEL: name}
+        container = Container(
+            f"{bundle.name}-{name}-1", service.image, True, labels, service.networks, socket=socket
+        )
+        found += [(host, container) for host in places[name]]
+    return found
+
+
+def check_planned_proxies(facts: FleetFacts, planned: Sequence[Located]) -> list[Finding]:
+    """Return the warnings that will apply once the planned containers have replaced those of their
+    projects."""
+    projects = {container.labels[PROJECT_LABEL] for _, container in planned}
+    others = [(host, c) for host, c in list_running(facts) if c.labels.get(PROJECT_LABEL) not in projects]
+    return [
+        replace(finding, severity=Severity.WARNING) for finding in find_proxy_problems([*others, *planned])
+    ]
