@@ -169,7 +169,7 @@ def run_tutorial_step(bed, step):
     pytest.fail(f"{command}\n{outputs[-1]}")
 
 
-@on_both_backends
+@pytest.mark.parametrize("backend", ["routed", *mark_long("swarm")])
 def test_running_project_moves_to_the_fleet_and_its_networks_last_until_removed(backend, tmp_path):
     with create_shop_bed(backend, tmp_path) as (bed, file):
         run_compose(bed, "host1", "up -d")

@@ -394,3 +394,50 @@ def test_compose_is_installed_and_tasks_work_at_a_terminal_and_without_a_host(cu
     wait_for(lambda: not small.on(2, "pgrep docker-compose || :"), 30, "the end of the logs on the host")
     assert small.fab("down", "--yes").status == 3
     assert "small-web" not in small.on(2, "docker ps -a")
+
+
+TANGLED = {
+    "compose.yml": """\
+include: [parts/cache.yml]
+services:
+  app:
+    extends: {file: parts/base.yml, service: base}
+    build: {context: ., args: [FLAVOUR]}
+    env_file: [.env, conf/app.env]
+    volumes: [".:/app", "~/home:/home"]
+    depends_on: {cache: {condition: service_started, restart: true}}
+  worker: {extends: {file: parts/base.yml, service: base}, image: tangled-app, pull_policy: never, scale: 2}
+""",
+    "compose.override.yml": "services: {app: {environment: [OVERRIDDEN=yes]}}",
+    "parts/base.yml": "services: {base: {command: sleep 1d, stop_signal: KILL}}",
+    "parts/cache.yml": SERVER + "services: {cache: {<<: *server, command: sleep 1d, configs: [c]}}\n"
+    "configs: {c: {content: '${TEXT:-one}'}}",
+    "Dockerfile": "FROM IMAGE\nARG FLAVOUR\nENV FLAVOUR=$FLAVOUR\nCOPY .env /\n",
+    ".env": "FLAVOUR=mild\r\n",
+    "conf/app.env": "COPY=$FLAVOUR\n",
+}
+
+
+@pytest.mark.long
+def test_project_that_mounts_its_own_folder_moves_while_it_is_adopted(current_hosts):
+    bed, project = current_hosts, Project(current_hosts, "tangled", "ops")
+    project.write(TANGLED)
+    bed.machine("cp", "-r", str(project.folder), f"/proc/{bed.hosts[0].pid}/root/root/")
+    project.on(
+        1,
+        "export HOME=/root; cd ~/tangled; docker compose build; docker compose up -d; echo a | tee row "
+        "~/home/row",
+    )
+    project.up("--backend=routed", "--move-data", *project.place(app=2, worker=3)).ok()
+    show = "docker exec tangled-app-1 sh -c 'cat /app/row /home/row /.env; echo $OVERRIDDEN $COPY'"
+    assert project.on(2, show).split() == ["a", "a", "FLAVOUR=mild", "yes", "mild"]
+    assert project.on(3, "docker compose ps -q | wc -l") == "2\n"
+    assert json.loads(project.up("--json").ok().out)["stages"] == []
+    with project.expect_restarts("cache@1", "app@2"):
+        project.up(environment={"TEXT": "two"}).ok()
+    assert project.on(1, "docker exec tangled-cache-1 cat /c") == "two"
+    project.write({"conf/new": "unused by the image"})
+    with project.expect_restarts("app@2"):
+        project.up(environment={"TEXT": "two"}).ok()
+    assert "this data stays" in project.fab("down", "--yes", "--volumes").ok().err
+    assert project.on(2, "cat row ~ops/home/row") == "a\na\n"

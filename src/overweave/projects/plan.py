@@ -237,6 +237,10 @@ class ProjectPlanner:
                 "a full disk would leave the service stopped",
                 self._remote,
                 group_by_key((move.source, move.key) for move in moves),
+                {
+                    host: {"folder": s.record["folder"], "pins": s.record["pins"]}
+                    for host, s in self._states.items()
+                },
             )
 
     def _find_leaving(self, host: str) -> set[str]:

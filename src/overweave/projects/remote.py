@@ -9,13 +9,14 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from overweave.agent.project.frames import ANSWER, DATA, END, FAILED, NEED, NOTE, REQUEST, encode_frame
 from overweave.core.command import REDACTED
 from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, Refused
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.core.protocols import Writer
+from overweave.core.protocols import CallRecord, Stream, Writer
 from overweave.overlay.session import Session
 from overweave.remote.agent import NO_PYTHON, start_program_stream
 from overweave.remote.steps.context import StepContext
@@ -24,6 +25,8 @@ from .local_files import LocalFile
 
 MAX_FRAME_BYTES = 64 << 20
 PROGRESS_SECONDS = 2
+_IDLE_PROGRAMS: WeakKeyDictionary[Writer, list[Stream]] = WeakKeyDictionary()
+"""They end with their connection. Starting one takes 0.2 s."""
 
 
 class NoPython(Refused):
@@ -47,7 +50,7 @@ class RemoteProject:
     ) -> contextlib.closing[Request]:
         """Begin a request. Its arguments travel on standard input, and are in no log."""
         opened = Request(self, run, host, request)
-        opened.send(REQUEST, arguments)
+        opened.send(REQUEST, (request, self.name, arguments))
         return contextlib.closing(opened)
 
     def call(self, run: Session | StepContext, host: str, request: str, /, **arguments: object) -> Any:
@@ -62,12 +65,24 @@ class Request:
     def __init__(self, project: RemoteProject, run: Session | StepContext, host: str, request: str) -> None:
         self._project, self._run, self._host = project, run, host
         writers: Mapping[str, Writer] = run.hosts if isinstance(run, Session) else run.writers
-        self._stream = start_program_stream(writers[host], "project", "-", (request, project.name), seconds=0)
+        self._idle = _IDLE_PROGRAMS.setdefault(writers[host], [])
+        try:
+            self._stream = self._idle.pop()
+        except IndexError:
+            self._stream = start_program_stream(writers[host], "project", "-", (), seconds=0)
+            run.cancel.add_cancel_callback(self._end_program)
+        self._is_answered = False
+        run.record(CallRecord(host, f"{request} {project.name}", 0, "requested"))
         self._buffer, self._sending = bytearray(), threading.Lock()
-        run.cancel.add_cancel_callback(self.close)
         run.cancel.check()
 
     def close(self) -> None:
+        if self._is_answered:
+            self._idle.append(self._stream)
+        else:
+            self._end_program()
+
+    def _end_program(self) -> None:
         with contextlib.suppress(OSError, EOFError):
             self._stream.close()
 
@@ -98,6 +113,7 @@ class Request:
     def expect(self, kind: str) -> Any:
         """Return the value of the next message, which must be of this kind."""
         found, data = self.receive()
+        self._is_answered = found == ANSWER
         return self._decode(data if found == kind else b"")
 
     def read_chunks(self) -> Iterator[bytes]:

@@ -153,6 +153,8 @@ class DeleteUnusedFiles(ProjectStep):
 class CheckRoom(ProjectStep):
     sources: Mapping[str, Sequence[str]]
     """The keys of the data, by the host that has it."""
+    paths: Mapping[str, object]
+    """The ``folder`` and ``pins`` of each host, which may not be recorded yet."""
 
     def __str__(self) -> str:
         return "check that the data fits"
@@ -160,8 +162,8 @@ class CheckRoom(ProjectStep):
     def run(self, context: StepContext) -> None:
         sizes: dict[str, int] = {}
         for source, keys in self.sources.items():
-            sizes |= self.project.call(context, source, "measure_data", keys=keys)
-        self._call(context, "require_room", sizes=sizes)
+            sizes |= self.project.call(context, source, "measure_data", keys=keys, paths=self.paths[source])
+        self._call(context, "require_room", sizes=sizes, paths=self.paths[self.host])
 
 
 @frozen

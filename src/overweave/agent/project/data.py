@@ -95,14 +95,16 @@ def inspect_data(project: HostProject, key: str, known: set[str]) -> tuple[bool,
     return True, has_data, f"{', '.join(others)} writes to it, too" if others else obstacle
 
 
-def measure_data(project: HostProject, keys: list[str]) -> dict[str, int]:
-    """Return the bytes that each of the data takes."""
+def measure_data(project: HostProject, keys: list[str], paths: Any) -> dict[str, int]:
+    """Return the bytes that each of the data takes. ``paths`` are fields that the record is about to get."""
+    project.record.update(paths)
     _require_gnu_tar()
     return {key: int(run_program("", "du", "-sB1", locate_data(project, key)[0]).split()[0]) for key in keys}
 
 
-def require_room(project: HostProject, sizes: dict[str, int]) -> None:
+def require_room(project: HostProject, sizes: dict[str, int], paths: Any) -> None:
     """Raise `Failure` unless the data fits."""
+    project.record.update(paths)
     _require_gnu_tar()
     needed: dict[int, int] = {}
     for key, size in sizes.items():

@@ -1,4 +1,5 @@
-"""Carries out one request on a project: the name of a function, the project's name, and keyword arguments."""
+"""Carries out requests on projects. Each is the name of a function, the project's name, and keyword
+arguments."""
 
 from __future__ import annotations
 
@@ -40,19 +41,22 @@ WRITING: tuple[Any, ...] = (
 )
 
 
-def main(token: str, request: str, project: str) -> None:
+def main(token: str) -> None:
+    """Serve requests until one fails, which may leave input unread, or takes over the input."""
     os.umask(0o022)
-    function = next(function for function in (*UNLOCKED, *WAITING, *WRITING) if function.__name__ == request)
+    functions = {function.__name__: function for function in (*UNLOCKED, *WAITING, *WRITING)}
+    kind, function = ANSWER, None
     with contextlib.suppress(EOFError, BrokenPipeError):
-        arguments = json.loads(read_frame()[1])
-        try:
-            if function in WRITING:
-                create_root()
-            with contextlib.nullcontext() if function in UNLOCKED else lock_records():
-                answer = ANSWER, function(HostProject(project), **arguments)
-        except Exception as e:
-            answer = FAILED, e.args if isinstance(e, Failure) else [f"{request} failed: {e}"]
-
-        send_frame(*answer)
+        while kind == ANSWER and function is not attach_docker:
+            request, project, arguments = json.loads(read_frame()[1])
+            function = functions[request]
+            try:
+                if function in WRITING:
+                    create_root()
+                with contextlib.nullcontext() if function in UNLOCKED else lock_records():
+                    value = function(HostProject(project), **arguments)
+            except Exception as e:
+                kind, value = FAILED, e.args if isinstance(e, Failure) else [f"{request} failed: {e}"]
+            send_frame(kind, value)
     # A thread may be reading the input, and Python would abort at its end.
     os._exit(0)

@@ -166,7 +166,10 @@ def send_output(what: str, *words: str) -> None:
 
 def receive_input(what: str, *words: str) -> None:
     """Run a program with the tool's stream as its input."""
+    chunks = read_chunks()
     with start_program(what, *words, stdin=subprocess.PIPE) as process, contextlib.suppress(
         BrokenPipeError
     ), io.BufferedWriter(process.stdin) as stream:
-        stream.writelines(read_chunks())
+        stream.writelines(chunks)
+    for _ in chunks:
+        pass  # A program need not read the padding of an archive.

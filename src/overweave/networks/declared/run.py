@@ -151,16 +151,17 @@ def apply_networks(
     before: Callable[[Reconciliation], None],
     selection: NetworkSelection = LISTED_ONLY,
     prove_all: bool = False,
+    facts: FleetFacts | None = None,
 ) -> ApplyNetworksOutcome:
     """Give the hosts the selected networks, and prove those that have changed or have no valid proof on
-    record. ``prove_all`` proves the others, too.
+    record. ``prove_all`` proves the others, too. Pass ``facts`` if they were just gathered.
 
     ``replaces`` allows recreating networks whose settings differ. ``before`` is called with the plan; if it
     raises, nothing changes. Raises `Refused`, or `FleetError` with several of them, for everything that
     forbids the change.
     """
     reconciliation, host_findings = plan_and_check_networks(
-        session, gather_network_state(session, selection), replaces=replaces, selection=selection
+        session, gather_network_state(session, selection, facts), replaces=replaces, selection=selection
     )
     raise_refusals(reconciliation.refused)
     for finding in host_findings:
