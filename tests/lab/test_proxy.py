@@ -30,7 +30,7 @@ from overweave.lab.waiting import wait_for
 pytestmark = pytest.mark.lab
 
 PAGE = (CHECKOUT / "docs/proxy.md").read_text()
-WHOAMI = 'echo "Hostname: $(hostname)" > /etc/index.html; trap "sleep 3; exit" TERM; httpd -f -h /etc & wait'
+WHOAMI = 'echo "Hostname: $(hostname)" > /etc/index.html; trap "sleep 6; exit" TERM; httpd -f -h /etc & wait'
 RESTART = "systemctl restart overweave-monitor; systemctl try-restart overweave-socket.service"
 CLIENT = """\
 import json, sys, docker

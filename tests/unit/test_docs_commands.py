@@ -16,6 +16,7 @@ from fabric.main import Fab
 from invoke.exceptions import Exit, ParseError
 
 from overweave.cli.execution.executor import FleetExecutor
+from overweave.cli.program import OverweaveProgram
 from overweave.cli.shell.collection import collect
 
 ROOT = Path(__file__).parents[2]
@@ -71,6 +72,9 @@ class CommandLine:
         program.create_config()
         program.parse_core(shlex.split(command))
         program.parse_collection()
+        program.core.unparsed = OverweaveProgram._translate_compose_words(
+            program, program.core.unparsed, self.names, set()
+        )
         program.parse_tasks()
         options = {word for word in program.core.unparsed if word.startswith("--")}
         return [task.name for task in program.tasks], options

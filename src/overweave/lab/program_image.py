@@ -25,7 +25,7 @@ def create_program_image(host: LabHost, program: Path, base: str, image: str) ->
     linked = subprocess.run(("ldd", program, "/bin/sh"), capture_output=True, text=True, check=False).stdout
     for target, source in {
         "/program": program,
-        **{name: name for name in re.findall(r"(/\S+) \(0x", linked)},
+        **{name: name for name in re.findall(r"(?<!\S)(/\S+) \(0x", linked)},
     }.items():
         (root / target[1:]).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(source, root / target[1:])

@@ -181,7 +181,8 @@ class _BundleReader:
             if isinstance(path, Path) and (path.exists() or is_true(entry.get("required", True)))
         ]
         profiles = (
-            re.fullmatch(r"seccomp[:=](.*[./].*)", str(option)) for option in body.get("security_opt") or ()
+            re.fullmatch(r"seccomp[:=]([^./]*[./].*)", str(option))
+            for option in body.get("security_opt") or ()
         )
         inputs = self._scan_files(
             [

@@ -59,7 +59,10 @@ def test_former_module_path_reexports_objects_with_deprecation_warning(former):
         # Each module has type variables of its own, which nobody imports.
         public = {n: v for n, v in new.items() if n[0] != "_" and not isinstance(v, TypeVar)}
         adapted = {name for name, value in public.items() if vars(module)[name] is not value}
-        assert adapted == {"state": {"summarize"}, "overlay.backend_checks": {"Checks"}}.get(former, set())
+        assert adapted == {
+            ("state", "overlay.status"): {"summarize"},
+            ("overlay.backend_checks", "overlay.interface.checks"): {"Checks"},
+        }.get((former, place), set())
 
 
 def test_deprecated_module_path_still_runs_with_python_dash_m():

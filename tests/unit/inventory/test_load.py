@@ -59,7 +59,7 @@ def test_example_inventory_parses_to_documented_fleet():
             ),
         ),
         tunnel=Tunnel(51820, IPv4Network("10.213.0.0/24")),
-        monitor=Monitor(textfile="/var/lib/prometheus/node-exporter", decided=True),
+        monitor=Monitor(textfile="/var/lib/prometheus/node-exporter", decided=True, fleet_socket=True),
         check=Check(accept=(Accept("egress.fleet", ("web1",), ("batch-*",), "they get no egress"),)),
         network=Network("overweave", IPv4Network("10.211.0.0/16"), 1500, {}, False),
         routed=RoutedSettings("vxlan", 8472, 24),
@@ -102,6 +102,8 @@ def test_example_inventory_parses_to_documented_fleet():
                 "staging",
                 (shop / "staging.env",),
                 ("metrics",),
+                (("db", ("web3",)), ("api", ("web1", "web2"))),
+                ("proxy",),
             ),
         ),
     )

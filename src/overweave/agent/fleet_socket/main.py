@@ -17,7 +17,7 @@ from http import HTTPStatus
 from typing import Any
 
 from overweave.agent.model.records import load_json_text
-from overweave.agent.model.shared_containers import FEED_SOCKET, REPORT, SharedContainer
+from overweave.agent.model.shared_containers import REPORT, SharedContainer
 from overweave.agent.runtime.service import exit_on_thread_crash, take_inherited_sockets
 
 from .api import API_VERSION, CONSTANT_ANSWERS, EVENT_FILTERS, answer_request, match_route, render_event
@@ -62,9 +62,9 @@ class SocketServer:
         self._view = FleetView()
         self._connections: list[str] = []
 
-    def accept(self, listener: socket.socket) -> None:
+    def accept(self, listener: socket.socket, *, is_feed: bool) -> None:
         sock, _ = listener.accept()
-        if listener.getsockname() == FEED_SOCKET:
+        if is_feed:
             threading.Thread(target=self.serve_feed, args=(sock,), daemon=True).start()
         elif self._connections.count(caller := identify_caller(sock)) < MAX_CONNECTIONS:
             self._connections.append(caller)
@@ -185,10 +185,10 @@ def _read_head(stream: Any) -> bytes:
     return head
 
 
-def main() -> None:
+def main(feed_path: str) -> None:
     exit_on_thread_crash()
     server, listeners = SocketServer(), take_inherited_sockets(lambda sock: True)
     while True:
         for listener in select.select(listeners, [], [])[0]:
             with contextlib.suppress(OSError):
-                server.accept(listener)
+                server.accept(listener, is_feed=listener.getsockname() == feed_path)

@@ -12,7 +12,7 @@ from rich.console import Group
 
 from overweave.cli.execution import fleet, output_files
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
-from overweave.cli.execution.session import open_session, show_report
+from overweave.cli.execution.session import add_given_key, open_session, show_report
 from overweave.cli.report import given_inventory, terminal
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import UsageError
@@ -70,7 +70,7 @@ def init(
                 hint="that one is whole already; or name its hosts by their addresses with -H, without it",
             )
         facts = gather_facts(session)
-        content = new_inventory.format_new_inventory(wanted, session.fleet, facts)
+        content = new_inventory.format_new_inventory(add_given_key(c, wanted), session.fleet, facts)
     if shown:
         sys.stdout.write(content)
         return

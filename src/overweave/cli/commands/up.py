@@ -17,7 +17,7 @@ from overweave.cli.execution.inventory_file import DEFAULT_INVENTORY
 from overweave.cli.execution.options import Options, exit_unless
 from overweave.cli.execution.projects import PROJECT_HELP, choose_sources
 from overweave.cli.execution.runner import TaskRun, start_run
-from overweave.cli.execution.session import Progress, confirm, load_task_fleet, prompt_yes_no
+from overweave.cli.execution.session import Progress, add_given_key, confirm, load_task_fleet, prompt_yes_no
 from overweave.cli.report import data, text
 from overweave.cli.report.check import check_data, check_text
 from overweave.cli.report.projects import placements_to_json, render_placements
@@ -39,6 +39,7 @@ from overweave.projects.read import read_bundle
 from overweave.projects.steps import ServiceStep
 from overweave.projects.up import UpPlan, plan_up, run_up
 from overweave.remote.steps import Plan
+from overweave.remote.steps.packages import list_docker_install_hosts
 
 from .overlay import PLAN_OPTIONS, asking
 
@@ -150,7 +151,7 @@ def up(
         verdict = check_projects(session, names, partial(check_placements, session, names))
         run.show(check_text.render_verdict(verdict), report(check=check_data.verdict_to_json(verdict)))
     if not fleet.read_inventory(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config).fleet:
-        _offer_inventory(run, sources, save=save_inventory)
+        _offer_inventory(c, run, sources, save=save_inventory)
     exit_unless(verdict.healthy)
 
 
@@ -194,10 +195,11 @@ def _confirm_once(run: TaskRun) -> Callable[[UpPlan, Plan], None]:
         )
         new = Plan(tuple(stage for stage in stages if stage.steps))
         seen.update((step.host, str(step)) for step in plan.steps)
-        if (places := [project.places for project in planned.projects]) not in shown or any(
+        if (places := [(project.places, project.notes) for project in planned.projects]) not in shown or any(
             step.restarts or step.destructive for step in new.steps
         ):
-            shown.append(places)
+            # The plan that installs Docker announces a second one.
+            shown[:] = [] if list_docker_install_hosts(new.steps) else [places]
             run.print(
                 Group(
                     run.render_plan(new, planned.list_warnings(run.session.found)),
@@ -216,7 +218,7 @@ def _confirm_once(run: TaskRun) -> Callable[[UpPlan, Plan], None]:
     return confirm_new_steps
 
 
-def _offer_inventory(run: TaskRun, sources: Sequence[ComposeSource], *, save: bool) -> None:
+def _offer_inventory(c: FleetContext, run: TaskRun, sources: Sequence[ComposeSource], *, save: bool) -> None:
     """Write an inventory if the user wants one. It needs no placement, because the hosts have that."""
     path, session = DEFAULT_INVENTORY, run.session
     if os.path.lexists(path):
@@ -230,7 +232,7 @@ def _offer_inventory(run: TaskRun, sources: Sequence[ComposeSource], *, save: bo
         try:
             write_atomically(
                 path,
-                format_new_inventory(session.wanted, session.fleet, session.found)
+                format_new_inventory(add_given_key(c, session.wanted), session.fleet, session.found)
                 + format_projects(sources, path.parent),
             )
         except OSError as e:

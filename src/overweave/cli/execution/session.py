@@ -9,6 +9,7 @@ import socket
 import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from pathlib import Path
 from secrets import token_hex
 from typing import TYPE_CHECKING, Any
 
@@ -230,3 +231,18 @@ def refuse_if_alive(c: FleetContext, wanted: Fleet, host: Host, progress: Progre
         if not any(isinstance(failure, SudoProblem) for failure in failures):
             return
     raise Refused("the host is not dead: it answers by ssh", host=host.name, hint=hint)
+
+
+def add_given_key(c: FleetContext, wanted: Fleet) -> Fleet:
+    """Return the fleet with the key of -i for the hosts that have none, so that a new inventory keeps it."""
+    given = c.config.connect_kwargs.get("key_filename") or []
+    keys = [given] if isinstance(given, str) else given
+    if len(keys) != 1:
+        return wanted
+    key = Path(keys[0]).expanduser().absolute()
+    return replace(
+        wanted,
+        hosts=tuple(
+            replace(host, access=replace(host.access, key=host.access.key or key)) for host in wanted.hosts
+        ),
+    )

@@ -12,7 +12,7 @@ from overweave.remote.facts.installed.monitor import SOCKET_NAME, MonitorFacts
 from overweave.remote.steps import Step
 from overweave.remote.steps.fleet_socket import RunFleetSocket, build_socket_removal
 
-START_SCRIPT = f"""{FIND_PYTHON}exec "$python" -I -S - << 'END_OF_PROGRAM'\n"""
+START_SCRIPT = f"""{FIND_PYTHON}exec "$python" -I -S - {FEED_SOCKET} << 'END_OF_PROGRAM'\n"""
 
 
 def plan_fleet_socket(host: str, installed: MonitorFacts, *, is_wanted: bool) -> list[Step]:

@@ -53,7 +53,7 @@ def test_runbook_module_exports_only_declared_names():
     assert [
         alias.name for line in typed.body for alias in line.names if not hasattr(runbook, alias.name)
     ] == []
-    assert not hasattr(runbook, "down")
+    assert runbook.down.body.__module__ == "overweave.cli.commands.projects", "not the lab's"
 
 
 @pytest.mark.parametrize(
