@@ -5,7 +5,7 @@
 # usage: bare_up.sh KEY KNOWN_HOSTS start|copy FOLDER ADDRESS...
 set -euo pipefail
 
-key=$1 known_hosts=$2 action=$3 folder=$4
+key=$1 known_hosts=$2 action=$3 folder=$4 service=''
 shift 4
 addresses=("$@")
 # shellcheck source=benchmarks/ssh.sh

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from overweave.overlay.backend_checks import Checks
 from overweave.overlay.images import forget_deployment, provide_images
 from overweave.overlay.network import remove_anchors, remove_gateway_bridge
 from overweave.overlay.phases import make_plan_of
@@ -10,7 +11,6 @@ from overweave.core.errors import Refused
 from overweave.core.model import MANAGER_PORT, VXLAN_PORT
 from overweave.overlay import planner
 from overweave.overlay.backend import Backend
-from overweave.overlay.backend_checks import Checks
 from overweave.overlay.backend_removal import Removal
 from overweave.overlay.proof.proof_record import PROOF_RECORDS
 from overweave.remote.facts.fleet import FleetFacts

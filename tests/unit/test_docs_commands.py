@@ -72,11 +72,11 @@ class CommandLine:
         program.create_config()
         program.parse_core(shlex.split(command))
         program.parse_collection()
+        options = {word for word in program.core.unparsed if word.startswith("--")}
         program.core.unparsed = OverweaveProgram._translate_compose_words(
             program, program.core.unparsed, self.names, set()
         )
         program.parse_tasks()
-        options = {word for word in program.core.unparsed if word.startswith("--")}
         return [task.name for task in program.tasks], options
 
 

@@ -283,7 +283,7 @@ def preflight(c: FleetContext, options: Options = PLAN_OPTIONS, compose: list[st
             raise Exit(code=Refused.exit_code)
 
 
-@cluster_task(section=Section.START, featured=4, read_only=True)
+@cluster_task(section=Section.START, read_only=True)
 def validate_overlay(
     c: FleetContext,
     options: Options = VALIDATE_OPTIONS,
