@@ -6,9 +6,7 @@ import contextlib
 from collections.abc import Callable, Mapping, Sequence
 
 from overweave.agent.model.placement import ServiceContainer, make_empty_record
-from overweave.agent.model.shipping import (
-    WRITE,
-)
+from overweave.agent.model.shipping import WRITE
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.frozen import frozen

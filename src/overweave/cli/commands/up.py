@@ -55,8 +55,7 @@ UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes")
         "place": "the hosts of a service, as in api=web1,web2 or PROJECT/api=web1; repeat it for more "
         "services",
         "fleet-socket": "give this service, such as Traefik, a read-only socket with all hosts' containers "
-        "in "
-        "place of Docker's; it keeps that until you say `none`",
+        "in place of Docker's; it keeps that until you say `none`",
         "move-data": "stop a service that changes its host, and copy its volumes and folders; the source "
         "stays",
         "leave-data": "let a service change its host without the data that is not moved",
