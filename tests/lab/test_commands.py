@@ -31,17 +31,21 @@ TASKS = (
     "deploy-overlay",
     "destroy-overlay",
     "doctor",
+    "down",
+    "exec",
     "flows",
     "forward",
     "init",
     "inventory-example",
     "inventory-schema",
     "leave-tunnel",
+    "logs",
     "migrate",
     "networks",
     "plan-overlay",
     "preflight",
     "prove-services",
+    "ps",
     "remove-host",
     "repair",
     "replace-address",
@@ -67,6 +71,7 @@ TASKS = (
     "swarm-unlock-key",
     "trace",
     "unlock-swarm",
+    "up",
     "validate-overlay",
     "watch",
 )
@@ -80,7 +85,7 @@ def test_task_list_is_complete_and_starts_with_main_tasks(bed, tmp_path, program
     names = re.findall(r"^  ([a-z][a-z.-]+)  ", ran.out, re.MULTILINE)
     labs = ["lab.box", "lab.down", "lab.fault", "lab.list", "lab.run", "lab.up"]
     books = [name for name in names if name.startswith("runbook.")]
-    assert names[:5] == ["check", "preflight", "deploy-overlay", "validate-overlay", "doctor"]
+    assert names[:5] == ["check", "preflight", "deploy-overlay", "up", "doctor"]
     assert books
     assert sorted(names) == sorted([*TASKS, *labs, *books])
 

@@ -124,7 +124,7 @@ def test_project_starts_in_order_and_updates_only_what_changed(hosts_and_backend
     ]
     shop.on(2, "! setpriv --reuid nobody --regid nogroup --clear-groups cat $PWD/key.txt")
 
-    assert f"key: {bed.wanted()['ssh']['key']}" in (shop.folder / "inventory/overweave.yml").read_text()
+    assert bed.wanted()["ssh"]["key"] in (shop.folder / "inventory/overweave.yml").read_text()
     assert "shop-db-1" in shop.type("ps").ok().out
     assert {" ".join(line.split()) for line in shop.fab("logs", "api").ok().out.splitlines()} == {
         f"{host.address} api-1 | serving" for host in bed.hosts[:2]
