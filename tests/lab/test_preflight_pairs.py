@@ -8,14 +8,13 @@ from __future__ import annotations
 import contextlib
 import signal
 import subprocess
-from itertools import permutations
+from itertools import permutations, product
 from pathlib import Path
 
 import pytest
 from tests.lab.marks import mark_long, on_both, on_current
 from tests.lab.outcome import load_json_report
 
-from overweave.backends.cluster_store.stores.consul import SECRETS
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
@@ -167,10 +166,7 @@ def test_blocked_consul_server_to_server_ports_are_only_a_note_with_a_single_ser
         drop_on_wire(place, "host2", "host1", "-p", protocol, "--dport", "8300:8301")
     brief, (found,) = run_preflight(place)
     assert brief == [("pairs.store-peers", "note", "", "")]
-    # An agent that has the gossip's key answers no ping without it.
-    running = place.lab.host("host1").run(("test", "-e", SECRETS)).ok
-    ports = "TCP 8300 and TCP 8301" if running else "TCP 8300, TCP 8301 and UDP 8301"
-    assert found["seen"] == f"{ports} closed: host2 -> host1"
+    assert found["seen"] == "TCP 8300, TCP 8301 and UDP 8301 closed: host2 -> host1"
 
 
 @pytest.mark.long
@@ -193,9 +189,10 @@ def test_blocked_icmp_is_only_info(place):
 @CLEAN_HOSTS_ONLY
 def test_packet_loss_gives_warning(place):
     """Only ICMP is dropped: ssh with a third of its packets lost could take arbitrarily long."""
-    rule = "INPUT -i eth0 -p icmp -m statistic --mode nth --every 3 --packet 0 -j DROP"
-    place.do("host3", f"iptables -w -I {rule}")
-    place.undo.append(lambda: place.do("host3", f"iptables -w -D {rule}"))
+    # One counter for all series of pings could fall into step with them, and hit only one.
+    every_third = ("-m", "statistic", "--mode", "nth", "--every", "3", "--packet", "0")
+    for peer, kind in product(("host1", "host2"), ("echo-request", "echo-reply")):
+        drop_on_wire(place, peer, "host3", "-p", "icmp", "--icmp-type", kind, *every_third)
     found = {f[:3] for f in run_preflight(place)[0]}
     assert ("pairs.loss", "warning", "host3") in found
 
