@@ -15,7 +15,7 @@ from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.model import AUTO, CONSUL, ETCD, ROUTED, STORE_TITLES, SWARM, Fleet, Network
-from overweave.core.protocols import Progress
+from overweave.core.protocols import Activity, Progress
 from overweave.overlay.preflight.engine import list_swarm_blocking_settings
 from overweave.overlay.underlay.tunnel_interface import is_in_overlay
 from overweave.remote.facts.docker.engine import Engine
@@ -41,7 +41,9 @@ def resolve_auto_backend(fleet: Fleet, hosts: Mapping[str, HostFacts], progress:
             progress("", f"the hosts' network is {network.name}")
     name, reason = choose_backend(fleet, hosts)
     if progress and name in CHOICE_MESSAGES:
-        progress("", f"{CHOICE_MESSAGES[name]}: {reason}")
+        message = f"{CHOICE_MESSAGES[name]}: {reason}"
+        is_in_use = all(_assess_host_support(host).uses == name for host in hosts.values())
+        progress("", Activity(message) if is_in_use else message)
     return replace(fleet, backend=name)
 
 

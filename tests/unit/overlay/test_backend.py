@@ -12,8 +12,10 @@ from overweave.backends.choice import (
     assess_backend_support,
     choose_backend,
     find_store_obstacle,
+    resolve_auto_backend,
     suggest_swarm_backend,
 )
+from overweave.core.protocols import Activity
 from overweave.inventory.load import parse_fleet
 from overweave.overlay.backend import with_backend
 
@@ -289,3 +291,10 @@ def test_swarm_is_suggested_when_setting_up_a_cluster_store_would_restart_docker
     machines = clear_store_settings(make_site(changes=changes, **inventory))
     advice = suggest_swarm_backend(parse_inventory(machines), get_host_facts(machines))
     assert advice == ("With `--backend swarm`, no engine restarts." if advised else "")
+
+
+@pytest.mark.parametrize(("second_host", "stays"), [(NEW_ENGINE, True), (SWARM_MEMBER, False)])
+def test_choice_of_backend_stays_on_a_terminal_only_if_it_is_new_for_a_host(second_host, stays):
+    site, said = make_site(2, {"host1": SWARM_MEMBER, "host2": second_host}), []
+    resolve_auto_backend(parse_inventory(site), get_host_facts(site), lambda _, text: said.append(text))
+    assert [not isinstance(text, Activity) for text in said] == [stays]
