@@ -6,8 +6,7 @@ When: the new host is in the inventory.
 What it does: the runbook first proves the network between the existing hosts, so that old faults are not
 blamed on the new host. It then adds the host, and runs `doctor`.
 
-Where it stops: if a proof fails. A host that fails the health
-check after its change is rolled back.
+Where it stops: if a proof fails. A host that fails the health gate is rolled back.
 
 How to undo: `overweave remove-host HOST`.
 """

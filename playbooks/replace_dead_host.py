@@ -7,7 +7,7 @@ What it does: the runbook proves the network between the other hosts, runs `repl
 `doctor`.
 
 Where it stops: if the old machine still answers, or if the proof between the other
-hosts fails. `--from-step replace` skips that test.
+hosts fails. `--from-step replace` skips that proof.
 
 How to undo: `overweave remove-host HOST`.
 """

@@ -13,7 +13,7 @@ routed network has no certificates, so its agents, monitors and tunnel just get 
 restarts.
 
 Where it stops: if the swarm or the cluster store is unhealthy, or if a host fails the
-health check after a change. With Consul, `overweave deploy-overlay` finishes an interrupted rotation.
+health gate. With Consul, `overweave deploy-overlay` finishes an interrupted rotation.
 
 How to undo: you can't.
 """
