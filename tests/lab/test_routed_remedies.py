@@ -131,7 +131,8 @@ def test_readding_a_host_with_cloned_disk_does_not_disturb_the_original_host(unh
     bed = unharmed
     bed.fab("remove-host", "host3", "--disconnect", "--yes").ok()
     files = "var/lib/overweave var/lib/docker/* etc/systemd/system/overweave* etc/systemd/system/*/overweave*"
-    disk = bed.do("host1", f"cd /; tar cz --one-file-system {files} | base64")
+    # If a deployment has installed nft on host3, remove-host has removed it.
+    disk = bed.do("host1", f"cd /; tar cz --one-file-system {files} usr/sbin/nft | base64")
     bed.do("host3", "systemctl stop docker docker.socket; rm -rf /var/lib/docker/*")
     assert bed.lab.host("host3").run(("sh", "-c", "base64 -d | tar xz -C /"), stdin=disk.encode()).ok
     # Or it would be a replica of the database that does not listen.
