@@ -158,6 +158,8 @@ def up(
         run.show(check_text.render_verdict(verdict), report(check=check_data.verdict_to_json(verdict)))
     if not fleet.read_inventory(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config).fleet:
         _offer_inventory(c, run, sources, save=save_inventory)
+    elif plan and verdict.healthy:
+        progress("", "next: the tasks ps and logs show the services, and check tests them again")
     exit_unless(verdict.healthy)
 
 

@@ -283,7 +283,9 @@ class FleetExecutor(Executor):  # type: ignore[misc]
         try:
             return super().execute(*tasks)
         except OverweaveError as e:
-            raise Exit(message=_format_with_notes(f"overweave: {e}", e), code=e.exit_code) from e
+            raise Exit(
+                message=_format_with_notes(f"overweave: {messages.describe_error(e)}", e), code=e.exit_code
+            ) from e
         except Exit as e:
             e.message = _format_with_notes(e.message or "", e) or None
             raise

@@ -7,10 +7,31 @@ import shutil
 import sys
 import textwrap
 
+from overweave.core.errors import FleetError, OverweaveError
+from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_text
 
 QUOTED = re.compile(r"`[^`]*`")
 BARE_COMMAND = re.compile(r" --?\w| \| | && ")
+SOURCE_PORT = re.compile(r":\d+(?=->)")
+"""Docker's errors name the random port of a connection, as in ``127.0.0.1:45947->127.0.0.1:53``."""
+
+
+def describe_error(error: OverweaveError) -> str:
+    """Return an error's text. A terminal gets a failure that several hosts share only once."""
+    # Imported late: `--help` needs no rich.
+    from overweave.cli.report.terminal import is_brief
+    from overweave.cli.report.truncation import summarize_hosts
+
+    if not isinstance(error, FleetError) or not is_brief(sys.stderr):
+        return str(error)
+    groups = group_by_key(((SOURCE_PORT.sub("", e.message), e.hint, *e.also), e) for e in error.failures)
+    lines = []
+    for first, *others in groups.values():
+        lines.append(str(first))
+        if hosts := [*dict.fromkeys(e.host for e in others if e.host not in ("", first.host))]:
+            lines.append(f"the same on {summarize_hosts(hosts)}")
+    return str(error).replace(error.message, "\n".join(lines), 1)
 
 
 def format_for_stderr(message: str) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from rich.text import Text
 
 from overweave.cli.report import terminal
-from overweave.cli.report.truncation import format_host_ranges
+from overweave.cli.report.truncation import summarize_hosts
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import STEP_DONE, Activity, CallRecord
 
@@ -91,7 +91,7 @@ class Progress:
         is_repeated = bool(host) and message == self._last_message
         if is_repeated:
             self._same_hosts.append(host)
-            line = self._render_line("", f"the same on {format_host_ranges(self._same_hosts)}")
+            line = self._render_line("", f"the same on {summarize_hosts(self._same_hosts)}")
         else:
             status.end()
             self._same_hosts, self._last_message = [], "" if isinstance(message, Activity) else message

@@ -16,11 +16,13 @@ from overweave.projects.facts import States, find_placement
 
 from .serialise import JsonObject
 from .terminal import create_plain_table, summarize
-from .truncation import format_host_ranges
+from .truncation import summarize_hosts
 
 if TYPE_CHECKING:
     from overweave.projects.plan import ProjectPlan
 
+MAX_HOSTS_LENGTH = 45
+"""With a project's and a service's name, this fills a row of 80 columns."""
 MAX_PLACEMENT_LINES = 6
 STYLE_CODES = re.compile(r"\x1b\[[0-9;]*[mK]")
 
@@ -109,16 +111,14 @@ def summarize_placements(projects: Sequence[ProjectPlan]) -> RenderableType:
     of several projects."""
     lines = []
     for project in projects:
-        by_hosts = group_by_key(
-            (format_host_ranges(place.hosts), name) for name, place in project.places.items()
-        )
+        by_hosts = group_by_key((tuple(place.hosts), name) for name, place in project.places.items())
         if projects[1:] or len(by_hosts) > MAX_PLACEMENT_LINES:
-            hosts = format_host_ranges(
-                [*dict.fromkeys(h for place in project.places.values() for h in place.hosts)]
-            )
+            hosts = tuple(dict.fromkeys(h for place in project.places.values() for h in place.hosts))
             by_hosts = {hosts: [format_count(len(project.places), "service")]}
         lines += [
-            Text(f"{project.name}: {join_first_items(names, 5)} on {hosts}")
+            Text(
+                f"{project.name}: {join_first_items(names, 5)} on {summarize_hosts(hosts, MAX_HOSTS_LENGTH)}"
+            )
             for hosts, names in by_hosts.items()
         ]
         lines += _render_notes(project)

@@ -37,6 +37,7 @@ from .truncation import (
     render_omitted_count,
     split_at_limit,
     split_worst_first,
+    summarize_hosts,
 )
 
 if TYPE_CHECKING:
@@ -89,7 +90,7 @@ def render_applied_plan(result: Plan, order: Sequence[str]) -> RenderableType:
             f" ({join_first_items([*dict.fromkeys(_list_stage_titles(result))], 5)})",
         ),
         *_render_plan_effects(result, brief=True),
-        *(Text(f"{format_host_names(hosts)}: {what}", style="yellow") for what, hosts in harms.items()),
+        *(Text(f"{summarize_hosts(hosts)}: {what}", style="yellow") for what, hosts in harms.items()),
     ]
     return summarize(plan(result, order), apply_hanging_indent(summary))
 
@@ -140,7 +141,7 @@ def _render_plan_effects(result: Plan, *, brief: bool = False) -> Iterator[Text]
     if list_docker_install_hosts(result.steps):
         yield Text("then: preflight of the new engines, and a second plan with the overlay", style="bold")
     restarts = {
-        "engines that restart": format_host_names(engines),
+        "engines that restart": summarize_hosts(engines) if brief else format_host_names(engines),
         "running containers that restart or stop": join_truncated(stopped),
     }
     if brief and not engines and not stopped:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import groupby
+from itertools import accumulate, groupby
 from typing import TypeVar
 
 from rich.text import Text
@@ -57,6 +57,16 @@ def format_host_ranges(hosts: Sequence[str]) -> str:
 def format_host_names(hosts: Sequence[str]) -> str:
     """List the hosts by name, or as ranges if there are too many."""
     return format_host_ranges(hosts) if split_at_limit(hosts)[1] else ", ".join(hosts)
+
+
+def summarize_hosts(hosts: Sequence[str], max_length: int = MAX_NODESET_LENGTH) -> str:
+    """Name the hosts one by one, or else as ranges, or else as many as fit ``max_length``, but at least
+    one."""
+    for text in (", ".join(hosts), format_nodeset(hosts)):
+        if len(text) <= max_length:
+            return text
+    fitting = sum(length <= max_length for length in accumulate(len(host) + 2 for host in hosts))
+    return join_first_items(hosts, max(fitting, 1))
 
 
 def elide_middle(sentence: str) -> str:

@@ -41,3 +41,25 @@ def test_verbose_and_pipes_get_every_line():
     assert "\x1b[K" not in list_rows("VERBOSITY.set(Verbosity.VERBOSE)")[1]
     piped = subprocess.run((sys.executable, "-c", PROGRAM.format("")), capture_output=True, check=True)
     assert piped.stderr.count(b"\n") == 54
+
+
+FAILING_PROGRAM = """
+from overweave.cli.execution.messages import describe_error
+from overweave.core.errors import FleetError, Refused
+failures = [Refused(f"no answer at :{40000 + n}->:53", hint="log in", host=f"web{n}") for n in range(1, 51)]
+error = FleetError([*failures, Refused("no room", host="db")])
+error.also.append("rolled back")
+print(describe_error(error))
+"""
+
+
+def test_failure_that_hosts_share_is_shown_once_on_a_terminal_and_for_each_in_a_pipe():
+    command = (sys.executable, "-c", FAILING_PROGRAM)
+    assert run_on_terminal(shlex.join(command), {})[0] == [
+        "web1: no answer at :40001->:53",
+        "  -> log in",
+        "the same on web[2-50]",
+        "db: no room",
+        "  rolled back",
+    ]
+    assert subprocess.run(command, capture_output=True, check=True).stdout.count(b"log in") == 50

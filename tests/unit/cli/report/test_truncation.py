@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.cli.report.truncation import format_nodeset
+from overweave.cli.report.truncation import format_nodeset, summarize_hosts
 
 
 @pytest.mark.parametrize(
@@ -57,3 +57,19 @@ def test_host_names_abbreviated_as_ranges_expand_back_to_same_names(names):
 @given(st.lists(st.text(), max_size=5))
 def test_abbreviating_host_names_as_ranges_never_raises_on_arbitrary_text(names):
     assert isinstance(format_nodeset(names), str)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "summary"),
+    [
+        (["web1", "web2"], "web1, web2"),
+        ([f"10.0.0.{n}" for n in range(11, 61)], "10.0.0.[11-60]"),
+        ([f"10.0.{n}.7" for n in range(50)], "10.0.0.7, 10.0.1.7, 10.0.2.7 and 47 more"),
+        (
+            [f"{n}.eu-central.compute.example.com" for n in "ab"],
+            "a.eu-central.compute.example.com and 1 more",
+        ),
+    ],
+)
+def test_summary_of_hosts_stays_short_also_if_their_names_form_no_range(hosts, summary):
+    assert summarize_hosts(hosts, 30) == summary
