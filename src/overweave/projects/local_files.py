@@ -5,7 +5,8 @@ from __future__ import annotations
 import hashlib
 import os
 import stat
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import field
 from pathlib import Path
 
@@ -119,9 +120,10 @@ class FileScanner:
         info = path.lstat()
         self._bytes += info.st_size
         if self._bytes > MAX_BYTES or len(self._files) >= MAX_FILES:
+            bulk = _find_bulk([*self._files, path], by_size=self._bytes > MAX_BYTES)
             raise LimitExceeded(
-                f"with {path}, the project ships more than {MAX_BYTES >> 30} GB or {MAX_FILES} files",
-                hint="exclude it in .dockerignore; or keep the data on the host, and mount it by an "
+                f"with {bulk}, the project ships more than {MAX_BYTES >> 30} GB or {MAX_FILES} files",
+                hint="exclude data in .dockerignore; or keep it on the host, and mount it by an "
                 "absolute path",
             )
         signature = (
@@ -136,6 +138,16 @@ class FileScanner:
                 signature = hashlib.file_digest(file, "sha256").hexdigest()
         self._files[path] = LocalFile(path, signature, info.st_mode & 0o1777, info.st_uid, info.st_gid)
         return self._files[path]
+
+
+def _find_bulk(paths: Sequence[Path], *, by_size: bool) -> Path:
+    """Return the deepest file or folder that has most of the bytes, or else most of the files."""
+    weights = Counter[tuple[str, ...]]()
+    for path in paths:
+        weight, parts = path.lstat().st_size if by_size else 1, path.parts
+        for depth in range(len(parts) + 1):
+            weights[parts[:depth]] += weight
+    return Path(*max((parts for parts, weight in weights.items() if 2 * weight > weights[()]), key=len))
 
 
 def _drop_unshipped(tree: Tree) -> Tree:
