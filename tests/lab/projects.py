@@ -82,7 +82,7 @@ class Project:
         )
         return {
             f"{line.split()[0]}@{n}": line.split()[1]
-            for n in (1, 2, 3)
+            for n in range(1, len(self.bed.hosts) + 1)
             for line in self.on(n, script).splitlines()
         }
 

@@ -15,7 +15,9 @@ from tests.lab.bed import OVERWEAVE
 from tests.lab.differential import clients
 from tests.lab.marks import CURRENT
 from tests.lab.projects import PLUGIN, SERVER, Project, create_project_bed
+from tests.lab.swarms import create_swarm_bed
 from tests.lab.test_conformance import is_monitor_healthy
+from tests.lab.test_images import extract_rootfs_tar
 
 from overweave.lab.waiting import wait_for
 
@@ -235,6 +237,23 @@ def test_running_project_is_adopted_and_moves_with_its_data(hosts_and_backend):
 def current_hosts(tmp_path):
     with create_project_bed(CURRENT, tmp_path) as bed:
         yield bed
+
+
+def test_first_up_takes_images_from_the_archives_of_the_inventory(tmp_path):
+    with create_swarm_bed(CURRENT, tmp_path, hosts=2) as bed:
+        shop, wanted = Project(bed, "shop"), bed.wanted()
+        services = "services: {web: {<<: *server, command: httpd -f}, app: {image: app, command: sleep 1d}}"
+        shop.write({"compose.yaml": SERVER + services})
+        shop.on(1, f"docker rmi {bed.image}")
+        wanted["images"]["archives"]["app:latest"] = str(tmp_path / "app.tar")
+        up = ("up", "--yes", "--inventory", str(bed.write("archives.yml", wanted)))
+        refused = shop.type(*up)
+        assert refused.status == 4
+        assert "app.tar for app: no such file" in refused.said
+        assert shop.on(1, "docker images -q") == ""
+        extract_rootfs_tar(bed).rename(tmp_path / "app.tar")
+        assert "next: " in shop.type(*up).ok().err
+        assert set(shop.list_containers()) == {"web@1", "app@1"}
 
 
 def load_clients(bed):

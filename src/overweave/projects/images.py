@@ -5,16 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from overweave.core.grouping import group_by_key
+from overweave.core.model import Images
 from overweave.remote.steps import Stage, Step
 
 from .facts import States
 from .model import Bundle
 from .shipment import pack_builds
-from .steps import BuildImages, CopyImage, PullServiceImage
+from .steps import BuildImages, CopyImage, PullServiceImage, UploadServiceImage
 
 
 def plan_images(
-    bundle: Bundle, states: States, places: Mapping[str, Sequence[str]], *, pull: bool
+    bundle: Bundle, states: States, places: Mapping[str, Sequence[str]], sources: Images, *, pull: bool
 ) -> tuple[list[Stage], set[tuple[str, str]]]:
     """Return the stages, and each host and image that they may change. An image is built once for each
     processor architecture, and all on one host, since one may be the base of another."""
@@ -35,8 +36,12 @@ def plan_images(
                 or pull
                 or any(service.always_pulls for service in services)
             ):
-                why = "the registry may have a newer one" if is_there else "the host lacks it"
-                first.append(PullServiceImage(host, why, bundle.remote, image, services[0].platform))
+                why = "there may be a newer one" if is_there else "the host lacks it"
+                first.append(
+                    UploadServiceImage(host, why, image, archive)
+                    if (archive := sources.find_archive(image))
+                    else PullServiceImage(host, why, bundle.remote, image, services[0].platform)
+                )
                 changed.add((host, image))
             continue
         builder = builders.setdefault(state.machine, host)

@@ -14,6 +14,7 @@ from overweave.agent.model.shipping import (
 )
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
+from overweave.core.model import Images
 from overweave.overlay.doctor.proxies import Located
 from overweave.remote.steps import Plan, Stage, Step, abbreviate_names, make_plan
 
@@ -109,8 +110,10 @@ class ProjectPlanner:
             if names or states[host].has_files
         }
 
-    def plan_project(self, files: Mapping[str, FileChanges]) -> ProjectPlan:
-        images, new_images = plan_images(self._bundle, self._states, self._hosts, pull=self._options.pull)
+    def plan_project(self, files: Mapping[str, FileChanges], sources: Images) -> ProjectPlan:
+        images, new_images = plan_images(
+            self._bundle, self._states, self._hosts, sources, pull=self._options.pull
+        )
         starts = self._find_starts(files, new_images)
         rewritten = [
             host

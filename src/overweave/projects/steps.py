@@ -13,6 +13,7 @@ from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
 from overweave.remote.steps.base import HostStep, abbreviate_names, no_undo
 from overweave.remote.steps.context import StepContext
+from overweave.remote.steps.engine import ProvideImage
 
 from .facts import HostState, survey_host
 from .moves import describe_data
@@ -54,6 +55,11 @@ class VerifyProject(ProjectStep):
     def run(self, context: StepContext) -> None:
         scratch = self.shipment.move_to_scratch()
         self._ship(context, "verify_files", scratch, folder=scratch.folder, services=self.services)
+
+
+@frozen
+class UploadServiceImage(ProvideImage):
+    undo = no_undo("services that have started from the image stay, too")
 
 
 @frozen

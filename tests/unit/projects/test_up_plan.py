@@ -1,11 +1,14 @@
 """What `up` ships and plans, from real files and given states of the hosts."""
 
+import os
+
 import pytest
 from tests.unit.inventory.test_compose import MAIN, write_files
 
 from overweave.agent.model.placement import ARRIVED, LEFT, OWN, PARTIAL, ServiceContainer, make_empty_record
 from overweave.cli.shell.habits import translate_compose_words
 from overweave.core.errors import Refused, UsageError
+from overweave.core.model import Images
 from overweave.inventory.compose.read import read_project
 from overweave.inventory.load import parse_fleet
 from overweave.projects.facts import DataState, HostState, find_placement
@@ -104,7 +107,7 @@ def test_move_does_not_replace_other_data(shop, target):
 def test_update_begins_on_the_broken_host_and_waits_there(shop):
     states = {"a": make_host("api"), "b": make_host()}
     plan = ProjectPlanner(shop, states, {"api": ["a", "b"]}, UpOptions()).plan_project(
-        dict.fromkeys(states, FileChanges())
+        dict.fromkeys(states, FileChanges()), Images()
     )
     assert [f"{step.host}: {step}" for step in plan.changes.steps[2:]] == [
         "a: start backup, db",
@@ -175,3 +178,12 @@ def test_wrong_place_option_is_named(shop, option, message):
 )
 def test_tasks_take_arguments_as_compose_does(typed, words, command):
     assert translate_compose_words(typed.split(), {"-H", "--user"}) == (words.split(), command.split())
+
+
+def test_size_limit_names_the_folder_with_the_data_and_not_the_last_file(tmp_path):
+    files = {MAIN: "services: {a: {build: .}}", "Dockerfile": "", "dumps/a": "", "dumps/b": ""}
+    read_files(tmp_path, files)
+    for name in "ab":
+        os.truncate(tmp_path / "My Shop/dumps" / name, MAX_BYTES // 2 + 1)
+    with pytest.raises(UsageError, match="My Shop/dumps, the project ships more"):
+        read_files(tmp_path, {})

@@ -218,7 +218,7 @@ class ProvideImage(HostStep):
             hint = "fix the cause, or name a busybox image under `images: probe:` in the inventory"
             raise CommandFailed(str(self), e.status, e.output, host=self.host, hint=hint) from e
 
-    def undo(self) -> UndoRecord:
+    def undo(self) -> UndoRecord | None:
         """Return the rollback script that removes the image again."""
         return UndoRecord("engine", _REMOVE_IMAGE.format(shlex.quote(self.image)))
 
