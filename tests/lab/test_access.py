@@ -204,11 +204,11 @@ def test_sudo_password_is_prompted_once_and_wrong_password_fails(bed):
     assert SUDO_PASSWORD not in shown
     status, shown = run_in_terminal(bed, *ask, answers=[(prompt, "wrong")])
     assert status == 3
-    for name in ("host1", "host2"):
-        assert (
-            f"{name}: sudo does not take the password of user pwops\n"
-            f"  -> try `sudo -v` as pwops on the host\n"
-        ) in shown
+    assert (
+        "host1: sudo does not take the password of user pwops\n"
+        "  -> try `sudo -v` as pwops on the host\n"
+        "the same on host2\n"
+    ) in shown
 
 
 def test_declined_destroy_confirmation_changes_nothing(deployed):
