@@ -9,6 +9,7 @@ from tests.kernel.test_check_agent import HOSTS
 from tests.kernel.test_segments import FRONT
 
 from overweave.agent.model.records import Listing, ProbeSettings, Result, decode_records
+from overweave.agent.model.routed_config import BRIDGE
 from overweave.overlay.check.causes.search import CauseSearch
 from overweave.overlay.check.verdict import iter_probe_findings
 from overweave.overlay.probing.check_probes import ProbeOutcome
@@ -19,6 +20,7 @@ ip route add blackhole 198.51.100.0/24; ip rule add to 198.51.100.0/24 prohibit
 iptables -A INPUT -p tcp --dport 81 -j DROP; ip link add spare mtu 600 type bridge
 """
 NFT = "nft 'add table inet t; add chain inet t c {{ type filter hook input priority 0; %s; }}'"
+SMALL_PORT = "ip link set {db.port} mtu 1280"
 PEER_FAULTS = (
     ("web", "ip route add blackhole {db.address}", "host1: in web, the route `blackhole {db.address}`"),
     (
@@ -29,7 +31,7 @@ PEER_FAULTS = (
     ("db", "iptables -A INPUT -p tcp -j REJECT --reject-with tcp-reset", "host2: in db, `.*REJECT.* drops"),
     ("db", "ip link set eth0 down", "host2: in db, eth0 is down"),
     ("web", "tc qdisc add dev eth0 root pfifo limit 0", "host1: in web, the pfifo qdisc of eth0"),
-    ("host2", "ip link set {db.port} mtu 1280", "host2: {db.port} has MTU 1280"),
+    ("host2", f"{SMALL_PORT}; ip link set {BRIDGE} mtu 1450", "host2: {db.port} has MTU 1280"),
     ("host2", "ip link set {db.port} nomaster", "host2: {db.port} is on no bridge"),
     ("host1", NFT % f"udp dport {VXLAN_PORT} drop", f"host1: `udp dport {VXLAN_PORT} drop`"),
     ("host1", "ip xfrm policy add proto udp dir out action block", "host1: the IPsec policy"),
@@ -97,6 +99,14 @@ def test_cause_is_what_the_probe_meets(stack, segment, checks, place, script, ca
     site = start_site(stack, segment)
     getattr(site, place).sh(script.format_map(vars(site)))
     assert re.match(cause.format_map(vars(site)), find_cause(site, checks))
+
+
+def test_smaller_mtu_that_a_router_reports_is_no_failure_in_either_ip_version(stack):
+    """The bridge takes the MTU of its port, so its host tells the sender, whose kernel adapts."""
+    site = start_site(stack, None)
+    site.host2.sh(SMALL_PORT.format_map(vars(site)))
+    assert not [result for result in Agents(site).probe("peers").results if result.problem]
+    assert site.web.sh("ip route show cache; ip -6 route show cache").count("mtu 1280") == 2
 
 
 def test_loss_between_the_hosts_is_blamed_on_neither(stack):

@@ -10,7 +10,7 @@ import socket
 import struct
 
 from .packets import strip_ipv4_header
-from .sockets import attach_filter, enlarge_receive_buffer, read_pending_packets
+from .sockets import IPV6_RECVERR, attach_filter, enlarge_receive_buffer, read_pending_packets
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -113,6 +113,17 @@ def open_raw_socket(
     _discard_unfiltered(sock, program if before_traffic else None)
     if not before_traffic:
         attach_filter(sock, program)
+    return sock
+
+
+def open_ipv6_mtu_listener(protocol: int) -> socket.socket:
+    """Open a socket that makes the kernel learn path MTUs from routers' answers to raw IPv6 packets.
+
+    Unlike with IPv4, the kernel does so only if some socket asks for errors. The sending socket must not
+    ask, because each error would then interrupt its reading.
+    """
+    sock = open_raw_socket(socket.AF_INET6, protocol, [_DROP], before_traffic=True)
+    sock.setsockopt(socket.IPPROTO_IPV6, IPV6_RECVERR, 1)
     return sock
 
 

@@ -21,6 +21,7 @@ from overweave.agent.linux.capture import (
     UDP,
     load_payload,
     match_one_of,
+    open_ipv6_mtu_listener,
     open_raw_socket,
     read_big_endian,
 )
@@ -260,6 +261,8 @@ class _ProbeBatch:
                 open_raw_socket(family, TCP, load_payload(2, 2) + match_one_of(*ports), before_traffic=True)
             )
             disable_fragmentation(raw)
+            if family == socket.AF_INET6 and any(probe.full for probe in family_probes.values()):
+                self._register_socket(open_ipv6_mtu_listener(TCP))
             syns = self._await_syn_answers(raw, probes)
             for number, port in source_ports.items():
                 probe = probes[number]
