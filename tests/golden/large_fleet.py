@@ -21,7 +21,7 @@ from tests.unit.overlay.preflight.test_machines import HEALTHY_MACHINE
 from tests.unit.overlay.preflight.test_pairs import GOOD_UNDERLAY_PINGS, GOOD_VXLAN_PINGS, GOSSIP_PORTS
 
 from overweave.backends.cluster_store.facts.records import parse_records
-from overweave.cli.report import text
+from overweave.cli.report import findings_text, plan_text, text
 from overweave.cli.report.proof import matrix as matrix_text
 from overweave.cli.report.proof.html import render_proof_page
 from overweave.cli.report.terminal import SafeConsole
@@ -79,7 +79,7 @@ class LargeFleet:
         )
         machines = dict.fromkeys(ends, HEALTHY_MACHINE)
         facts = replace(self._clean().facts(), pairs=PairFacts(1500, ends, paths), machines=machines)
-        return lambda: render_reports(*text.findings(run_preflight_checks(facts)))
+        return lambda: render_reports(*findings_text.render_findings(run_preflight_checks(facts)))
 
     def plan(self):
         return _prepare_planning(self._clean().facts())
@@ -90,7 +90,7 @@ class LargeFleet:
     def doctor(self):
         live = self.live()
         return lambda: render_reports(
-            text.render_checkup(Checkup(live.fleet.names, tuple(run_doctor_checks(live)), 0))
+            findings_text.render_checkup(Checkup(live.fleet.names, tuple(run_doctor_checks(live)), 0))
         )
 
     def status(self):
@@ -187,7 +187,7 @@ class LargeFleet:
 
 
 def _prepare_planning(facts):
-    return lambda: render_reports(text.plan(plan_deployment(facts), facts.fleet.names))
+    return lambda: render_reports(plan_text.render_plan(plan_deployment(facts), facts.fleet.names))
 
 
 def _make_attachment(name, network, number):

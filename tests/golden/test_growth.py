@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from tests.golden.large_fleet import LargeFleet, render_reports
 
 from overweave.cli.execution.options import VERBOSITY, Verbosity
-from overweave.cli.report import text
+from overweave.cli.report import findings_text, plan_text, text
 from overweave.core.findings import error, note
 from overweave.overlay.preflight.firewall_relay import PeerSampler
 from overweave.overlay.status import HostState, State
@@ -98,7 +98,7 @@ def test_status_lists_worst_hosts_first_and_verbose_lists_all():
 def test_truncated_plan_shows_destructive_steps_first():
     steps = [StartContainer(name, "it is down", f"app{n}") for n, name in enumerate(NAMES)]
     output = render_reports(
-        text.plan(make_plan(Stage("all", (*steps, RemoveVolume("host900", "old", "v")))), NAMES)
+        plan_text.render_plan(make_plan(Stage("all", (*steps, RemoveVolume("host900", "old", "v")))), NAMES)
     )
     assert "\n\nhost900\n" in output
     assert "… and 990 more steps, 0 of them destructive, on host[10-899,901-1000]" in output
@@ -108,7 +108,7 @@ def test_truncated_plan_shows_destructive_steps_first():
 def test_truncated_findings_are_counted_by_kind():
     long = error("gossip", f"{', '.join(NAMES)} are split")
     output = render_reports(
-        *text.findings([long, *(note("rows", f"of {name}", host=name) for name in NAMES)])
+        *findings_text.render_findings([long, *(note("rows", f"of {name}", host=name) for name in NAMES)])
     )
     assert "split\n" in output
     assert output.endswith("… and 971 more; all are in --json\n  971 of rows (note)\n")

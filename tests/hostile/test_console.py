@@ -12,7 +12,7 @@ from rich.text import Text
 from tests.unit.cli.report.fleets import make_hostile_proof
 
 from overweave.cli.execution.executor import _format_with_notes
-from overweave.cli.report import text
+from overweave.cli.report import findings_text, plan_text, text
 from overweave.cli.report.proof import matrix as matrix_text
 from overweave.cli.report.terminal import SafeConsole
 from overweave.core.errors import CommandFailed, EngineError
@@ -76,8 +76,8 @@ def test_reports_contain_no_control_characters(word):
     state = State((HostState(word, word, word, False, 0, word),), word, ((word,),), (word,))
     for report in (
         matrix_text.matrix(matrix),
-        text.render_preflight(Preflight((word,), (finding,), 1.0)),
-        text.plan(plan, [word]),
+        findings_text.render_preflight(Preflight((word,), (finding,), 1.0)),
+        plan_text.render_plan(plan, [word]),
         text.render_status(state),
     ):
         assert is_terminal_safe(render_to_string(report))

@@ -11,7 +11,7 @@ from tests.contract.fakes import FakeClock
 from tests.golden.large_fleet import render_reports
 
 import overweave
-from overweave.cli.report import data, text
+from overweave.cli.report import data, findings_text
 from overweave.core.errors import EngineSilent, Unreachable
 from overweave.core.findings import Outage, error, note, warning
 from overweave.core.not_asked import UnreachableHosts
@@ -151,7 +151,7 @@ def test_reports_show_single_error_and_fix_per_root_cause():
         faults.fold_fault_effects(map(Fault, [make_gossip_error("a", "c"), NODE_DOWN, TUNNEL_BLOCKED])),
         1,
     )
-    assert render_reports(text.render_checkup(checkup)).splitlines() == [
+    assert render_reports(findings_text.render_checkup(checkup)).splitlines() == [
         "NOT healthy: 3 hosts in 1.0 s: 1 error",
         "ERROR   c: a rule drops udp 51820",
         "        fix: open it",

@@ -16,7 +16,7 @@ from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import CHANGING_NETWORK, CHECKING_NETWORK, Options, exit_unless
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.session import confirm, prompt_yes_no, show_report
-from overweave.cli.report import data, not_asked, text
+from overweave.cli.report import data, findings_text, not_asked, plan_text, text
 from overweave.core.errors import UsageError
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.wording import format_count, split_comma_list
@@ -56,7 +56,7 @@ def doctor(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
         faults = add_silent_host_faults(checkup.faults, missing, run.session.fleet.control_plane)
         checkup = replace(checkup, faults=faults)
         show_report(
-            text.render_checkup(checkup),
+            findings_text.render_checkup(checkup),
             data.checkup_to_json(checkup) | not_asked.not_asked_to_json(missing),
             options.json,
         )
@@ -92,7 +92,7 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
     """
     console = text.console(stderr=options.json == "-")
     lost = GoneHosts(
-        gone or (), yes=options.yes, report=lambda found: console.print(text.render_checkup(found))
+        gone or (), yes=options.yes, report=lambda found: console.print(findings_text.render_checkup(found))
     )
     with start_run(c, options) as run:
         if options.dry_run:
@@ -101,7 +101,9 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
         result = repair_faults(
             run.session,
             changes.step_context(run.session),
-            lambda checkup, plan: run.print(Group(text.render_checkup(checkup), run.render_plan(plan))),
+            lambda checkup, plan: run.print(
+                Group(findings_text.render_checkup(checkup), run.render_plan(plan))
+            ),
             lambda plan: confirm(
                 describe_interruptions(plan), yes=options.yes, otherwise=UNCONFIRMED_MESSAGE
             ),
@@ -124,7 +126,7 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
         values = data.repair_to_json(
             result.before, result.plan, result.done, result.after, seconds, result.failed
         )
-        run.show(Group(headline, text.render_checkup(result.after)), values)
+        run.show(Group(headline, findings_text.render_checkup(result.after)), values)
         if stopped := result.failed or result.refused:
             raise stopped
         exit_unless(result.after.healthy)
@@ -137,7 +139,7 @@ def _show_repair_plan(run: TaskRun, gone_addresses: frozenset[str]) -> None:
     checkup = add_network_remedies(run.session, live.facts, checkup)
     plan = plan_next_repair(run.session, live, checkup, gone_addresses)
     unfixed = list_unfixable_errors(checkup, plan, gone_addresses)
-    parts = [text.render_checkup(checkup)]
+    parts = [findings_text.render_checkup(checkup)]
     if plan or not unfixed:
         parts.append(run.render_plan(plan))
     if unfixed:
@@ -152,7 +154,7 @@ def describe_interruptions(plan: Plan) -> str:
     if host := find_rejoining_host(plan):
         return f"This changes the node of {host} in the swarm, and the networks of its containers."
     rejoins = [step for step in plan.steps if isinstance(step, RejoinNetwork)]
-    return text.describe_interruptions(
+    return plan_text.describe_interruptions(
         plan,
         *(f"the connections of {s.container} on {s.host}" for s in rejoins),
         *(f"{s.container} on {s.host}" for s in plan.steps if isinstance(s, RestartSidecar)),

@@ -11,7 +11,7 @@ from overweave.cli.execution.executor import FleetContext
 from overweave.cli.execution.options import EXIT_NOT_PROVEN, make_runbook_options
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.session import Progress, confirm
-from overweave.cli.report import text
+from overweave.cli.report import plan_text, text
 from overweave.core.findings import Severity
 from overweave.overlay import changes
 from overweave.overlay.engines import rolling_restart
@@ -87,7 +87,7 @@ def _apply_in_turn(run: TaskRun, plans: Iterable[Plan]) -> None:
 def show(plans: Iterable[Plan], session: Session) -> None:
     """Print the plans of a rolling engine restart or upgrade without applying them."""
     for plan in plans:
-        text.console().print(text.plan(plan, session.fleet.names))
+        text.console().print(plan_text.render_plan(plan, session.fleet.names))
 
 
 def one_by_one(

@@ -15,7 +15,7 @@ from overweave.cli.execution.inventory_file import find_inventory_file
 from overweave.cli.execution.options import CHANGING_NETWORK, GONE, Options
 from overweave.cli.execution.runner import TaskRun, find_fleet_host, start_run
 from overweave.cli.execution.session import Progress, refuse_if_alive
-from overweave.cli.report import data, text
+from overweave.cli.report import data, plan_text, text
 from overweave.core.errors import UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.wording import split_comma_list
@@ -83,7 +83,7 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
         def confirm_plan(plan: Plan) -> None:
             """Show the plan, and ask for confirmation if it interrupts containers."""
             if plan:
-                run.ask(run.render_plan(plan), text.describe_interruptions(plan))
+                run.ask(run.render_plan(plan), plan_text.describe_interruptions(plan))
 
         result = membership.add_hosts(run.session, names, confirm_plan, replace_network=replaces)
         listed = ", ".join(names)
@@ -140,14 +140,16 @@ def remove_host(
                 else membership.plan_remove_live_host(session, name, disconnect=disconnect)
             )
             plan = Plan(untuning.stages + plan.stages)
-            run.show(text.plan(plan, among.names), data.plan(plan))
+            run.show(plan_text.render_plan(plan, among.names), data.plan(plan))
             return
 
         def confirm_and_untune(plan: Plan) -> None:
             """Ask to confirm the removal, then revert the interface tuning that `overweave bench-overlay
             --tune` left on the host."""
             if plan := Plan(untuning.stages + plan.stages):
-                run.ask(text.plan(plan, among.names), _format_removal_prompt(name, plan, dead=dead))
+                run.ask(
+                    plan_text.render_plan(plan, among.names), _format_removal_prompt(name, plan, dead=dead)
+                )
                 apply_untuning(session, untuning)
 
         result = (
@@ -243,7 +245,7 @@ def _format_removal_prompt(name: str, plan: Plan, *, dead: bool) -> str:
         f"{s.container} ({s.network_name})" for s in plan.steps if isinstance(s, LeaveNetwork)
     ]:
         parts.append(f"These containers are disconnected: {', '.join(disconnected)}.")
-    return " ".join([*parts, text.describe_interruptions(plan)]).strip()
+    return " ".join([*parts, plan_text.describe_interruptions(plan)]).strip()
 
 
 def _format_inventory_edit_hint(file: Path | None, removed_host: Host | None) -> str:

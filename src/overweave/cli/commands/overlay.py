@@ -217,12 +217,12 @@ def asking(session: Session, *, yes: bool, stderr: bool, prints: bool = True) ->
         connections."""
         if not plan:
             return
-        from overweave.cli.report import access, cuts, text
+        from overweave.cli.report import access, cuts, plan_text, text
         from overweave.overlay.engines import restarts
         from overweave.remote.steps.endpoints import DetachContainer
 
         if prints:
-            text.console(stderr=stderr).print(text.render_applied_plan(plan, session.fleet.names))
+            text.console(stderr=stderr).print(plan_text.render_applied_plan(plan, session.fleet.names))
         if question := restarts.format_restart_prompt(plan):
             # Imported late: only a deployment with a store asks.
             from overweave.backends.choice import suggest_swarm_backend
@@ -299,7 +299,7 @@ def preflight(c: FleetContext, options: Options = PLAN_OPTIONS, compose: list[st
     Example: overweave preflight -H host1,host2
     """
     with start_run(c, options, skip_unreachable=True) as run:
-        from overweave.cli.report import data, text
+        from overweave.cli.report import data, findings_text
         from overweave.overlay import deploy
         from overweave.overlay.doctor.silent import report_silent_hosts
         from overweave.overlay.layers import fold_effects
@@ -322,7 +322,7 @@ def preflight(c: FleetContext, options: Options = PLAN_OPTIONS, compose: list[st
             | {"chosen": to_json_value(collect_underlay_choices(facts))}
             | not_asked.not_asked_to_json(missing)
         )
-        show_report(text.render_preflight(whole), values, options.json)
+        show_report(findings_text.render_preflight(whole), values, options.json)
         if not result.passed:
             raise Exit(code=Refused.exit_code)
 

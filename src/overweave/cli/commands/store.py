@@ -20,7 +20,7 @@ from overweave.backends.cluster_store.rebuild.rebuild import gather_and_plan_reb
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import CHANGING, READING, Options, exit_unless
 from overweave.cli.execution.runner import start_run
-from overweave.cli.report import data, store_data, store_text, text
+from overweave.cli.report import data, findings_text, store_data, store_text, text
 from overweave.overlay import changes
 from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.session import Session
@@ -171,12 +171,14 @@ def store_restore(c: FleetContext, file: str, options: Options = CHANGING, force
 
         def show_repair(checked: Checkup, repair: Plan) -> None:
             """Print the faults found after the restore, and the plan that repairs them."""
-            run.print(Group(text.render_checkup(checked), run.render_plan(repair)))
+            run.print(Group(findings_text.render_checkup(checked), run.render_plan(repair)))
 
         result = restore.restore_backup(run.session, plan, write_automatic_backup, show_repair)
         seconds = run.progress.seconds
         restored = store_text.render_restore_result(result.before, seconds)
-        report = Group(text.render_checkup(result.repair.after), text.render_proof(result.matrix), restored)
+        report = Group(
+            findings_text.render_checkup(result.repair.after), text.render_proof(result.matrix), restored
+        )
         run.show(report, store_data.restore_result_to_json(backup.about, file, result, seconds))
         run.progress(
             "", "restored, and proven" if result.is_healthy else "restored, but something is still wrong"

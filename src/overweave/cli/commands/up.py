@@ -19,7 +19,7 @@ from overweave.cli.execution.options import Options, exit_unless
 from overweave.cli.execution.projects import PROJECT_HELP, choose_sources
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.session import Progress, add_given_key, confirm, load_task_fleet, prompt_yes_no
-from overweave.cli.report import data, text
+from overweave.cli.report import data, findings_text, plan_text, text
 from overweave.cli.report.projects import placements_to_json, render_placements, summarize_placements
 from overweave.cli.report.serialise import build_json_report
 from overweave.core.compose import ComposeSource
@@ -212,8 +212,8 @@ def _confirm_once(run: TaskRun) -> Callable[[UpPlan, Plan], None]:
             or places not in shown
             or any(step.restarts or step.destructive for step in new.steps)
         ):
-            warnings = text.findings(planned.list_warnings(run.session.found))
-            run.print(Group(*warnings, text.render_applied_plan(new, run.session.fleet.names)))
+            warnings = findings_text.render_findings(planned.list_warnings(run.session.found))
+            run.print(Group(*warnings, plan_text.render_applied_plan(new, run.session.fleet.names)))
             if places not in shown:
                 run.print(summarize_placements(planned.projects))
             shown[:], is_announced = [places], bool(list_docker_install_hosts(new.steps))

@@ -92,9 +92,11 @@ class TaskRun:
 
     def render_plan(self, plan: Plan, findings: Iterable[Finding] = ()) -> RenderableType:
         """Render the findings, followed by the plan."""
-        from overweave.cli.report import text
+        from overweave.cli.report import findings_text, plan_text
 
-        return Group(*text.findings(findings), text.plan(plan, self.session.fleet.names))
+        return Group(
+            *findings_text.render_findings(findings), plan_text.render_plan(plan, self.session.fleet.names)
+        )
 
     def print(self, renderable: RenderableType) -> None:
         """Print for people: on stderr if stdout has a report for a program."""

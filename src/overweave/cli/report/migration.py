@@ -12,7 +12,7 @@ from overweave.hosts.migrate.turn import MigrationTurn
 from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.steps import Plan
 
-from . import data, text
+from . import data, findings_text, plan_text
 from .serialise import JsonObject, build_json_report, pick_attributes, to_json_value
 
 SPLIT_NETWORK_WARNING = (
@@ -26,13 +26,13 @@ def render_migration_plan(
 ) -> RenderableType:
     """Render the findings, then each host's part of a backend migration (``moves``): its steps, what it
     stops, and what is tested after it."""
-    parts = text.findings(findings)
+    parts = findings_text.render_findings(findings)
     hosts = [turn.host for turn in moves if turn.host]
     for turn in moves:
         if turn.host:
             number = hosts.index(turn.host) + 1
             parts.append(Text(f"turn {number} of {len(hosts)}: {turn.host}", style="bold"))
-        parts.append(text.plan(turn.plan, host_order))
+        parts.append(plan_text.render_plan(turn.plan, host_order))
         if turn.host:
             parts.append(f"stops meanwhile: {', '.join(turn.stops) or 'nothing of a user'}")
         if turn.proves:

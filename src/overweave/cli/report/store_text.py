@@ -15,8 +15,8 @@ from overweave.backends.cluster_store.facts.consul import RaftState
 from overweave.backends.cluster_store.store_status import EngineRegistration, ServerStatus, StoreState
 from overweave.core.model import Store
 
+from .findings_text import render_health_label
 from .terminal import create_plain_table
-from .text import render_health_label
 
 GOOD_STYLE, BAD_STYLE = "green", "bold red"
 

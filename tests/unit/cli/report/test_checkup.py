@@ -14,7 +14,7 @@ from tests.unit.overlay.doctor.overlay import (
     vtep,
 )
 
-from overweave.cli.report import data, text
+from overweave.cli.report import data, findings_text
 from overweave.cli.report.terminal import SafeConsole
 from overweave.core.errors import UsageError
 from overweave.core.findings import warning
@@ -40,14 +40,14 @@ def make_overlay_with_wrong_vtep():
 
 
 def test_healthy_doctor_report_points_out_that_no_test_packets_were_sent():
-    assert render_text(text.render_checkup(make_checkup(Overlay()))) == (
+    assert render_text(findings_text.render_checkup(make_checkup(Overlay()))) == (
         "healthy: 3 hosts in 1.2 s: nothing found\n"
         "No packets were sent. Run `overweave check` to test from each container.\n"
     )
 
 
 def test_finding_shows_host_problem_impact_and_fix():
-    assert render_text(text.render_checkup(make_checkup(make_overlay_with_wrong_vtep()))) == (
+    assert render_text(findings_text.render_checkup(make_checkup(make_overlay_with_wrong_vtep()))) == (
         "NOT healthy: 3 hosts in 1.2 s: 1 error\n"
         "ERROR   host1: the FDB entry for app-host2 on host2 (10.211.0.3 on overweave)\n"
         "            leads to 10.0.0.13, not to 10.0.0.12\n"
@@ -67,7 +67,7 @@ def test_findings_differing_only_by_host_are_merged():
         *(make_warning(f"web{n}") for n in (2, 3)),
         make_warning("web4", peer="web1"),
     ]
-    assert render_text(Group(*text.findings(found))) == (
+    assert render_text(Group(*findings_text.render_findings(found))) == (
         "WARNING web[1-3]: it has no Perl\n"
         "        fix: install it\n"
         "WARNING db1: it is old\n"
@@ -82,7 +82,7 @@ def test_long_findings_list_is_truncated():
     overlay.change(
         1, neighbours=(*make_overlay_namespace(1).neighbours, *(make_neighbour(n) for n in range(10, 50)))
     )
-    lines = render_text(text.render_checkup(make_checkup(overlay))).splitlines()
+    lines = render_text(findings_text.render_checkup(make_checkup(overlay))).splitlines()
     assert lines[0] == "healthy: 3 hosts in 1.2 s: 40 notes"
     assert lines[-3] == "… and 10 more; all are in --json"
 

@@ -6,7 +6,7 @@ import contextvars
 import io
 
 from overweave.cli.execution.options import VERBOSITY, Verbosity
-from overweave.cli.report import terminal, text
+from overweave.cli.report import plan_text, terminal
 from overweave.remote.steps import Plan, RestartEngine, Stage, WriteFile
 
 
@@ -33,7 +33,7 @@ def render_plan(plan, loudness=Verbosity.PROGRESS):
 
     def show():
         VERBOSITY.set(loudness)
-        terminal.SafeConsole(file=output, width=100).print(text.plan(plan, ("h1", "h2")))
+        terminal.SafeConsole(file=output, width=100).print(plan_text.render_plan(plan, ("h1", "h2")))
 
     contextvars.copy_context().run(show)
     return output.getvalue()

@@ -7,8 +7,8 @@ import io
 import pytest
 from rich.text import Text
 
+from overweave.cli.report.findings_text import render_findings
 from overweave.cli.report.terminal import SafeConsole, apply_hanging_indent
-from overweave.cli.report.text import findings
 from overweave.core.findings import error
 
 
@@ -45,7 +45,7 @@ def test_wrapped_finding_is_indented_past_severity_label():
     found = error(
         "x", "packets of 1500 bytes do not arrive", matters="they hang, all", fix="mend it", host="host1"
     )
-    assert "".join(render_text(part, 36) for part in findings([found])) == (
+    assert "".join(render_text(part, 36) for part in render_findings([found])) == (
         "ERROR   host1: packets of 1500 bytes\n"
         "            do not arrive\n"
         "        why: they hang, all\n"

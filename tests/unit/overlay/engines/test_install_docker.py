@@ -6,7 +6,7 @@ import pytest
 from tests.golden.site import Site, inventory_of
 
 from overweave.backends.choice import choose_backend
-from overweave.cli.report import text
+from overweave.cli.report import plan_text
 from overweave.cli.report.terminal import console
 from overweave.core.command import CommandResult, query
 from overweave.overlay.engines import install_docker
@@ -48,7 +48,7 @@ def test_planned_docker_install_has_no_rollback_but_python_install_has():
         ("host2", "install python3", False),
     ]
     with (terminal := console()).capture() as shown:
-        terminal.print(text.plan(plan, facts.fleet.names))
+        terminal.print(plan_text.render_plan(plan, facts.fleet.names))
     assert "then: preflight of the new engines, and a second plan with the overlay" in shown.get()
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from overweave.cli.report import text
+from overweave.cli.report import findings_text
 from overweave.cli.report.truncation import elide_middle, split_at_limit
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
@@ -80,7 +80,7 @@ def make_findings_entry(findings: Sequence[Finding]) -> CheckEntry:
         *_truncate_lines(effects, "so"),
     ]
     return _make_printable_entry(
-        first.severity.upper(), f"{first.check} on {text.format_finding_location(findings)}", lines
+        first.severity.upper(), f"{first.check} on {findings_text.format_finding_location(findings)}", lines
     )
 
 

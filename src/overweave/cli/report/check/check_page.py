@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from overweave.agent.model.records import ACCEPTED, FAILED, PASSED
-from overweave.cli.report import text
+from overweave.cli.report import findings_text
 from overweave.cli.report.proof.html import render_proof_page
 from overweave.cli.report.truncation import split_at_limit
 from overweave.core.printable import to_safe_line
@@ -21,7 +21,9 @@ MAX_SECTION_ENTRIES = 50
 def render_check_page(result: CheckVerdict, proof: Matrix, ended_at: datetime) -> str:
     """Return the HTML report of `overweave check`. ``proof`` is its connectivity test, which lists all hosts
     but no pairs if it could not run."""
-    findings, omitted = split_at_limit(text.group_same_findings(result.findings), MAX_SECTION_ENTRIES)
+    findings, omitted = split_at_limit(
+        findings_text.group_same_findings(result.findings), MAX_SECTION_ENTRIES
+    )
     sections = {
         "Failures": check_entries.list_failure_entries(result, MAX_SECTION_ENTRIES),
         "Findings": ([*map(check_entries.make_findings_entry, findings)], sum(map(len, omitted))),

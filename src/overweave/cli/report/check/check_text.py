@@ -8,7 +8,7 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from overweave.agent.model.records import ACCEPTED, FAILED, PASSED
-from overweave.cli.report import text
+from overweave.cli.report import findings_text
 from overweave.cli.report.terminal import HangingLine, width
 from overweave.cli.report.truncation import render_omitted_count
 from overweave.overlay.check.verdict import CheckVerdict
@@ -25,7 +25,7 @@ def render_verdict(result: CheckVerdict) -> RenderableType:
     details = [
         *(line for entry in failed for line in _render_entry(entry)),
         *render_omitted_count(omitted_count, "failures"),
-        *text.findings(result.findings),
+        *findings_text.render_findings(result.findings),
         *(
             line
             for accepted in result.accepted

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from overweave.cli.report import data, text
+from overweave.cli.report import data, plan_text
 from overweave.cli.report.serialise import JsonObject, pick_attributes, to_json_value
 from overweave.networks.declared.network_changes import NetworkDrift
 from overweave.networks.declared.plan import Reconciliation
@@ -31,7 +31,7 @@ def render_reconciliation(reconciliation: Reconciliation, host_order: Sequence[s
     for refusal in reconciliation.refused:
         parts.append(Text.assemble(("REFUSED ", "bold red"), str(refusal)))
     if reconciliation.plan or not reconciliation.refused:
-        parts.append(text.plan(reconciliation.plan, host_order))
+        parts.append(plan_text.render_plan(reconciliation.plan, host_order))
     if reconciliation.harmed:
         parts.append(Text(anchor.format_restart_warning(reconciliation.harmed), style="yellow"))
     return Group(*parts, *render_missing_containers(reconciliation))
