@@ -27,7 +27,7 @@ from .engines.images import (
     choose_probe_image,
     make_busybox_step,
     make_image_step,
-    make_missing_archive_error,
+    require_step_archives,
 )
 from .fleet_networks import list_networks
 from .gather import gather_facts
@@ -142,14 +142,7 @@ def provide_images_temporarily(
     with session.turn():
         missing_by_host = session.each(by_host, list_missing_images).all()
         steps = tuple(step for host_steps in missing_by_host.values() for step in host_steps)
-        archives = {step.image: step.archive for step in steps if step.archive}
-        raise_refusals(
-            [
-                make_missing_archive_error(image, a.path)
-                for image, a in archives.items()
-                if not a.path.is_file()
-            ]
-        )
+        require_step_archives(steps)
         raise_refusals(findings_to_refusals(check_image_steps(session, facts, steps)))
         try:
             if plan := make_plan(Stage("image", steps)):

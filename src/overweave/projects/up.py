@@ -13,13 +13,13 @@ from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
 from overweave.hosts.deployment import deploy_all_networks
 from overweave.overlay.changes import apply_plan
-from overweave.overlay.engines.images import make_missing_archive_error
+from overweave.overlay.engines.images import require_step_archives
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.clients.image_archive import verify_archive
 from overweave.remote.facts.base.parsing import translate_parse_errors
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan, ProvideImage, Stage, make_plan
+from overweave.remote.steps import Plan, Stage, make_plan
 
 from .compose_program import (
     FIRST_WITH_STABLE_HASH,
@@ -73,7 +73,8 @@ def plan_up(
         planner = ProjectPlanner(bundle, states, wishes[bundle.name], options, old)
         files = _compare_files(session, bundle, states, planner)
         projects.append(planner.plan_project(files, session.fleet.images))
-        _verify_archives(projects[-1].preparation)
+        for image, archive in require_step_archives(projects[-1].preparation.steps).items():
+            verify_archive(image, archive)
         all_states += states.values()
     used = {
         host: compose[host]
@@ -94,14 +95,6 @@ def plan_up(
         adopts=any(state.containers and not state.record["host"] for state in all_states),
         is_complete=all(state.machine for state in all_states),
     )
-
-
-def _verify_archives(plan: Plan) -> None:
-    archives = {s.image: s.archive for s in plan.steps if isinstance(s, ProvideImage) and s.archive}
-    for image, archive in archives.items():
-        if not archive.path.is_file():
-            raise make_missing_archive_error(image, archive.path)
-        verify_archive(image, archive)
 
 
 def _gather_states(session: Session, bundle: Bundle, engines: Sequence[str]) -> dict[str, HostState]:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from overweave.core.errors import Refused
+from overweave.core.errors import Refused, raise_refusals
 from overweave.core.image_names import normalise_image_name
-from overweave.core.model import ANCHOR_LABEL, BUSYBOX, OWN_IMAGE, OWN_LABELS, Fleet
+from overweave.core.model import ANCHOR_LABEL, BUSYBOX, OWN_IMAGE, OWN_LABELS, Fleet, ImageArchive
 from overweave.overlay.interface.lookup import backend_of, serves_other_network
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -93,14 +93,25 @@ def refuse_missing_archives(fleet: Fleet) -> list[Refused]:
     wanted = {normalise_image_name(fleet.images.probe)}
     if fleet.store.runs_as_container:
         wanted.add(normalise_image_name(fleet.store.image))
+    return _refuse_non_files(
+        {image: a for image, a in fleet.images.archives.items() if normalise_image_name(image) in wanted}
+    )
+
+
+def require_step_archives(steps: Iterable[Step]) -> dict[str, ImageArchive]:
+    """Return the archives that the steps upload, by image. Raises a refusal for each that is not a file."""
+    archives = {s.image: s.archive for s in steps if isinstance(s, ProvideImage) and s.archive}
+    raise_refusals(_refuse_non_files(archives))
+    return archives
+
+
+def _refuse_non_files(archives: Mapping[str, ImageArchive]) -> list[Refused]:
     return [
-        make_missing_archive_error(image, archive.path)
-        for image, archive in fleet.images.archives.items()
-        if normalise_image_name(image) in wanted and not archive.path.is_file()
+        _make_missing_archive_error(image, a.path) for image, a in archives.items() if not a.path.is_file()
     ]
 
 
-def make_missing_archive_error(image: str, path: Path) -> Refused:
+def _make_missing_archive_error(image: str, path: Path) -> Refused:
     if path.is_dir():
         pack = shlex.join(["tar", "-cf", f"{path}.tar", "-C", str(path), "."])
         return Refused(
