@@ -159,7 +159,7 @@ def up(
     if not fleet.read_inventory(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config).fleet:
         _offer_inventory(c, run, sources, save=save_inventory)
     elif plan and verdict.healthy:
-        progress("", "next: the tasks ps and logs show the services, and check tests them again")
+        progress("", "next: the tasks ps and logs show the services; check tests them")
     exit_unless(verdict.healthy)
 
 

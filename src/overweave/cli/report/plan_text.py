@@ -24,6 +24,7 @@ from .truncation import (
     join_truncated,
     render_omitted_count,
     split_at_limit,
+    summarize_containers,
     summarize_hosts,
 )
 
@@ -104,7 +105,7 @@ def _render_plan_summary(result: Plan) -> Iterator[Text]:
 def _render_plan_effects(result: Plan, *, brief: bool = False) -> Iterator[Text]:
     engines = [step.host for step in result.steps if "engine" in step.restarts]
     stopped = [
-        f"{name} on {step.host}"
+        (name, step.host)
         for step in result.steps
         for name in step.restarts
         if name != "engine" and not name.startswith(ANCHOR_PREFIX)
@@ -113,7 +114,9 @@ def _render_plan_effects(result: Plan, *, brief: bool = False) -> Iterator[Text]
         yield Text("then: preflight of the new engines, and a second plan with the overlay", style="bold")
     restarts = {
         "engines that restart": summarize_hosts(engines) if brief else format_host_names(engines),
-        "running containers that restart or stop": join_truncated(stopped),
+        "running containers that restart or stop": (
+            summarize_containers(stopped) if brief else join_truncated([*map(" on ".join, stopped)])
+        ),
     }
     if brief and not engines and not stopped:
         restarts = {"engines and containers that restart or stop": ""}

@@ -16,13 +16,11 @@ from overweave.projects.facts import States, find_placement
 
 from .serialise import JsonObject
 from .terminal import create_plain_table, summarize
-from .truncation import summarize_hosts
+from .truncation import MAX_HOSTS_LENGTH, summarize_hosts
 
 if TYPE_CHECKING:
     from overweave.projects.plan import ProjectPlan
 
-MAX_HOSTS_LENGTH = 45
-"""With a project's and a service's name, this fills a row of 80 columns."""
 MAX_PLACEMENT_LINES = 6
 STYLE_CODES = re.compile(r"\x1b\[[0-9;]*[mK]")
 

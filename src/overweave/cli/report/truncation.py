@@ -10,6 +10,7 @@ from typing import TypeVar
 from rich.text import Text
 
 from overweave.cli.execution.options import VERBOSITY, Verbosity
+from overweave.core.grouping import group_by_key
 from overweave.core.wording import join_first_items
 
 T = TypeVar("T")
@@ -18,6 +19,9 @@ MAX_ITEMS = 30
 MAX_SENTENCE_LENGTH = 1000
 """The maximum length of a finding's description."""
 MAX_NODESET_LENGTH = 200
+MAX_HOSTS_LENGTH = 45
+"""With a project's and a service's name, this fills a row of 80 columns."""
+MAX_CONTAINERS_LENGTH = 400
 MAX_DIGITS = 9
 """A longer number is part of the name, such as a serial number, and is not for counting."""
 NO_NUMBER = -1
@@ -65,8 +69,25 @@ def summarize_hosts(hosts: Sequence[str], max_length: int = MAX_NODESET_LENGTH) 
     for text in (", ".join(hosts), format_nodeset(hosts)):
         if len(text) <= max_length:
             return text
-    fitting = sum(length <= max_length for length in accumulate(len(host) + 2 for host in hosts))
-    return join_first_items(hosts, max(fitting, 1))
+    return join_first_items(hosts, _count_fitting(hosts, max_length))
+
+
+def summarize_containers(containers: Iterable[tuple[str, str]]) -> str:
+    """Describe pairs of a container's name and its host in a few lines. Each name appears once."""
+    names = group_by_key((tuple(hosts), name) for name, hosts in group_by_key(containers).items())
+    parts = [
+        f"{join_first_items(group, _count_fitting(group, MAX_NODESET_LENGTH))} on "
+        f"{summarize_hosts(hosts, MAX_HOSTS_LENGTH)}"
+        for hosts, group in names.items()
+    ]
+    fitting = _count_fitting(parts, MAX_CONTAINERS_LENGTH)
+    omitted = sum(len(hosts) * len(group) for hosts, group in [*names.items()][fitting:])
+    return "; ".join(parts[:fitting]) + (f"; and {omitted} more (--verbose shows all)" if omitted else "")
+
+
+def _count_fitting(items: Sequence[str], max_length: int) -> int:
+    """Return how many of the first items fit a list of ``max_length``, but at least one."""
+    return max(1, sum(length <= max_length for length in accumulate(len(item) + 2 for item in items)))
 
 
 def elide_middle(sentence: str) -> str:

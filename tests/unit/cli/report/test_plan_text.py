@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import contextvars
 import io
+import os
+
+import pytest
 
 from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.cli.report import plan_text, terminal
@@ -61,3 +65,25 @@ def test_verbose_plan_shows_file_diffs():
     output = render_plan(PLAN, Verbosity.VERBOSE)
     assert "      -old\n      +new\n" in output
     assert "--verbose" not in output
+
+
+@pytest.mark.parametrize(
+    ("names", "expected"),
+    [
+        ("shop-web-1 shop-db-1", "stop: shop-web-1, shop-db-1 on node[1-50].fra.example.com"),
+        ("shop-web-{n} shop-db-{n}", "shop-db-8 on node8.fra.example.com; and 84 more (--verbose shows all)"),
+    ],
+)
+def test_restarts_on_fifty_hosts_take_few_rows_of_a_terminal(names, expected, monkeypatch):
+    steps = tuple(
+        RestartEngine(f"node{n}.fra.example.com", "its unit changed", tuple(names.format(n=n).split()))
+        for n in range(1, 51)
+    )
+    monkeypatch.setenv("TERM", "xterm")
+    master, slave = os.openpty()
+    with open(master), open(slave, "w") as tty, contextlib.redirect_stdout(tty):
+        summary = plan_text.render_applied_plan(Plan((Stage("engines", steps),)), [s.host for s in steps])
+    output = io.StringIO()
+    terminal.SafeConsole(file=output, width=80).print(summary)
+    assert len(output.getvalue().splitlines()) <= 10
+    assert " ".join(output.getvalue().split()).endswith(expected)
