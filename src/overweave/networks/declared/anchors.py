@@ -2,18 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.model import ANCHOR_LABEL, ANCHOR_PREFIX
 from overweave.overlay.engines.images import provide_images
+from overweave.overlay.engines.rolling_restart import plan_restarts
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.planning import anchor
 from overweave.overlay.planning.anchor import adapt_to_listed_network
 from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan, RemoveContainer, RemoveNetwork, RunContainer, Step, abbreviate_names
+from overweave.remote.steps import (
+    CreateNetwork,
+    Plan,
+    RemoveContainer,
+    RemoveNetwork,
+    RunContainer,
+    Stage,
+    Step,
+    abbreviate_names,
+)
 
 from .network_changes import NetworkChanges
 
@@ -126,6 +136,26 @@ def list_hosts_needing_restart(networks: NetworkChanges) -> tuple[str, ...]:
     return tuple(
         name for name in names if any(anchor.has_container_on(facts.hosts[name], o) for o in overlays)
     )
+
+
+def add_engine_restarts(plan: Plan, facts: FleetFacts, harmed: Collection[str]) -> Plan:
+    """Return the plan with a restart of each engine that leaves an overlay.
+
+    An engine that removes or creates networks restarts before it does so: if it lost the store halfway, the
+    subnet would stay reserved. The others restart last, so that the networks are back soon.
+    """
+
+    def list_stages(hosts: Collection[str]) -> list[Stage]:
+        return [s for part in plan_restarts(facts, hosts, anchor.LEFT_OVERLAY_REASON) for s in part.stages]
+
+    removal = next(
+        index
+        for index, stage in enumerate(plan.stages)
+        if any(isinstance(step, RemoveNetwork) for step in stage.steps)
+    )
+    before, after = plan.stages[:removal], plan.stages[removal:]
+    writers = {step.host for step in Plan(after).steps if isinstance(step, RemoveNetwork | CreateNetwork)}
+    return Plan((*before, *list_stages({*harmed} & writers), *after, *list_stages({*harmed} - writers)))
 
 
 def refuse_unnamed_hosts(

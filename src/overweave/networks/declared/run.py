@@ -11,12 +11,10 @@ from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ANCHOR_LABEL
 from overweave.overlay.converge import converge
-from overweave.overlay.engines.rolling_restart import plan_restarts
 from overweave.overlay.firewall.plans import plan_firewall_opening
 from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.planning.anchor import LEFT_OVERLAY_REASON
 from overweave.overlay.planning.replacement import add_reconnections
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.proof_record import find_unproven_networks, forget_proofs
@@ -33,6 +31,7 @@ from overweave.remote.steps import (
     RunContainer,
 )
 
+from .anchors import add_engine_restarts
 from .host_effects import check_host_effects
 from .parents import ParentFacts, gather_parents
 from .plan import Reconciliation, reconcile_networks
@@ -137,8 +136,7 @@ def plan_and_check_networks(
     plan = Plan(opening.stages + reconciliation.plan.stages)
     plan = plan if refused else add_reconnections(session, facts, plan)
     if selection.restarts and reconciliation.harmed:
-        restarts = plan_restarts(facts, reconciliation.harmed, LEFT_OVERLAY_REASON)
-        plan = Plan(tuple(stage for part in (plan, *restarts) for stage in part.stages))
+        plan = add_engine_restarts(plan, facts, reconciliation.harmed)
     return replace(reconciliation, plan=plan, refused=refused, notes=tuple(notes)), host_findings
 
 

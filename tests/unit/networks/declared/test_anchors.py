@@ -8,7 +8,9 @@ from tests.golden.site import format_plan_lines, inventory_of
 from tests.golden.test_plans import SWARM_SETTINGS, make_deployed_site
 from tests.unit.networks.declared.world import SimulatedFleet
 
+from overweave.networks.declared.anchors import add_engine_restarts
 from overweave.networks.declared.plan import has_declared_networks
+from overweave.remote.steps import CreateNetwork, RemoveContainer, RemoveNetwork, RestartEngine
 
 MESH = {"driver": "overlay", "subnets": ["10.78.0.0/24"]}
 ONE, TWO = "overweave-anchor-mesh-host1", "overweave-anchor-mesh-host2"
@@ -78,6 +80,22 @@ def test_replacing_overlay_recreates_idle_anchor_containers_and_needs_docker_res
     assert world.decide(replace=True).harmed == ("host1", "host2")
     stages = [line for line in world.apply(replace=True) if line.startswith("--")]
     assert stages == ["-- old anchors", "-- old networks", "-- networks", "-- anchors"]
+
+
+def test_engine_that_replaces_an_overlay_restarts_before_it_writes_to_the_store():
+    world = make_applied_world()
+    world.wanted = {"mesh": MESH | {"internal": True}}
+    decided = world.decide(replace=True)
+    steps = add_engine_restarts(decided.plan, world.facts(), decided.harmed).steps
+    kinds = (RemoveContainer, RestartEngine, RemoveNetwork, CreateNetwork)
+    assert [(type(step), step.host) for step in steps if type(step) in kinds] == [
+        (RemoveContainer, "host1"),
+        (RemoveContainer, "host2"),
+        (RestartEngine, "host1"),
+        (RemoveNetwork, "host1"),
+        (CreateNetwork, "host1"),
+        (RestartEngine, "host2"),
+    ]
 
 
 def test_teardown_removes_idle_anchor_containers_whose_network_is_already_gone():
