@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager, closing, suppress
 from dataclasses import replace
 
 import fabric
@@ -53,6 +53,9 @@ from .transport import OrderedTransport
 
 ASK_SECONDS, DO_SECONDS = 60.0, 1800.0
 """The longest that a host may take for a question, and for a change, which may install packages."""
+SHORT_CHANGE_SECONDS = 2.0
+"""Cancellation waits for a change until it has run this long. The host goes on with an abandoned change,
+which may then overtake its own rollback."""
 
 # paramiko reports refused channels both in its log and by an exception, which is enough.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
@@ -150,13 +153,19 @@ class SshHost:
     def do_all(self, changes: Sequence[Change]) -> Generator[CommandResult, None, None]:
         """Run changing commands in order and yield their results. Raises `CommandFailed` at the first that
         fails."""
-        with closing(self._run_commands(changes)) as results:
+        results = self._run_commands(changes, grace_seconds=SHORT_CHANGE_SECONDS)
+        try:
             for result in results:
+                self._cancel.check()
                 if not result.ok:
                     raise CommandFailed(
                         str(result.command), result.status, result.output, host=self.host.name
                     )
                 yield result
+        finally:
+            # The host may have the whole batch already.
+            with suppress(OverweaveError):
+                list(results)
 
     def start(self, command: Query | Change) -> Stream:
         """Start a program on the host, and return a stream to its input and output."""
@@ -273,17 +282,19 @@ class SshHost:
         *,
         as_user: bool = False,
         seconds: float = DO_SECONDS,
+        grace_seconds: float = 0,
         questions: QueryBatch | None = None,
     ) -> Generator[CommandResult, None, None]:
         """Run and log commands in order, and yield their results, stopping after the first failure.
 
-        Each runs as root unless ``as_user``, with a timeout of ``seconds``. If a command combines several
-        queries, pass their batch as ``questions``, so that the log shows the queries and redacts private
-        output.
+        Each runs as root unless ``as_user``, with a timeout of ``seconds``, and can be cancelled after
+        ``grace_seconds``. If a command combines several queries, pass their batch as ``questions``, so that
+        the log shows the queries and redacts private output.
         """
 
         def check_cancel_and_timeout() -> None:
-            self._cancel.check()
+            if time.monotonic() >= started + grace_seconds:
+                self._cancel.check()
             if time.monotonic() > started + seconds:
                 raise self._make_timeout_error(command, seconds)
 

@@ -32,7 +32,7 @@ from overweave.remote.clients.engine import EngineApi
 from overweave.remote.gossip.exchange import fetch_gossip_view
 from overweave.remote.ssh import connect
 from overweave.remote.ssh.errors import REFUSED_HINT
-from overweave.remote.ssh.host import SshHost
+from overweave.remote.ssh.host import SHORT_CHANGE_SECONDS, SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
 
 PROXY_PROGRAM = """\
@@ -224,9 +224,23 @@ def test_interrupted_command_output_does_not_leak_into_next_result(ssh):
         host.do(PRINT_PARENT_PID)
         cancel.set()
         with pytest.raises(Interrupted):
-            host.do(change("echo", "late"))
+            host.do(change_script(f"echo late; sleep {SHORT_CHANGE_SECONDS + 1}"))
         cancel.lift()
         assert host.do(change("echo", "next")).stdout == "next\n"
+
+
+def test_short_changes_have_ended_when_their_interruption_is_raised(ssh, tmp_path):
+    """An undo record that arrived after the rollback would later remove what the run had restored."""
+    server, cancel = Sshd(), CancelFlag()
+    files = [tmp_path / name for name in ("record", "change")]
+    with closing_servers(server), open_host(ssh(server, known=[server], cancel=cancel)) as host:
+        slow = [change_script('sleep 0.1; : > "$1"', str(file)) for file in files]
+        results = host.do_all([change("true"), *slow])
+        next(results)
+        cancel.set()
+        with pytest.raises(Interrupted):
+            next(results)
+        assert all(file.exists() for file in files)
 
 
 def test_port_relay_falls_back_to_bash_without_perl(ssh, echo, bare):
