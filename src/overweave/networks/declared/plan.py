@@ -28,7 +28,7 @@ from . import anchors, shim
 from .connections import UNLISTED_REASON, ConnectionChanges, plan_connection_changes
 from .network_changes import NetworkChanges, NetworkDrift
 from .selection import LISTED_ONLY, NetworkSelection
-from .subnets import assign_subnets
+from .subnets import assign_subnets, refuse_taken_subnets
 
 
 @frozen
@@ -76,7 +76,11 @@ def reconcile_networks(
     reconciliation = plan_wanted_networks(
         wanted, networks, why=why, replace_networks=replace_networks, listed=selection.listed
     )
-    refused = (*reconciliation.refused, *anchors.refuse_unnamed_hosts(reconciliation.plan, facts, on_hosts))
+    refused = (
+        *reconciliation.refused,
+        *anchors.refuse_unnamed_hosts(reconciliation.plan, facts, on_hosts),
+        *refuse_taken_subnets(reconciliation.plan, facts),
+    )
     return replace(reconciliation, plan=assign_subnets(reconciliation.plan, facts), refused=refused)
 
 
@@ -172,6 +176,9 @@ def _assemble_stages(
     ]
     # Local networks may share a parent interface, or leave their subnets to the engine.
     are_independent = all(wanted[step.name].is_fleet_wide for step in networks.create)
+    # An engine may choose the very subnet that another network asks for, so that one must exist first.
+    creations = sorted(networks.create, key=lambda step: not step.pools)
+    are_independent &= len({bool(step.pools) for step in creations}) == 1
     return make_plan(
         Stage("left over", tuple(probes) if changes_networks else ()),
         Stage("note", tuple(step for before, _ in records for step in before), guarded=True),
@@ -184,7 +191,7 @@ def _assemble_stages(
         Stage("old shims", tuple(s for h in hosts for s in _plan_shim_removals(h, wanted, networks, why))),
         Stage("old networks", removals, guarded=any(step.former for step in removals)),
         Stage("agents", networks.per_host.steps if networks.per_host else (), guarded=True),
-        Stage("networks", tuple(networks.create), guarded=True, together=are_independent),
+        Stage("networks", tuple(creations), guarded=True, together=are_independent),
         Stage(
             "shims", tuple(s for h in hosts for s in _plan_shim_installs(h, wanted, networks)), guarded=True
         ),

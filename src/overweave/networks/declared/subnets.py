@@ -1,15 +1,18 @@
-"""Chooses subnets for networks that list none, where an engine's own choice might cut a host off. Pure.
+"""Finds free subnets for new networks, and refuses those that are taken. Pure.
 
-An existing network keeps its subnet.
+A subnet is chosen only where an engine's own choice might cut a host off. An existing network keeps its own.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from ipaddress import IPv4Network
+from itertools import product
 
 from overweave.core.declared_networks import BRIDGE, OVERLAY
+from overweave.core.errors import Refused
+from overweave.core.ip import parse_ipv4_subnets
 from overweave.overlay.planning import gateway_bridge
 from overweave.overlay.preflight.subnet_overlaps import find_swarm_pool_overlaps
 from overweave.overlay.underlay.free_subnets import (
@@ -19,7 +22,7 @@ from overweave.overlay.underlay.free_subnets import (
     is_default_pool_taken,
 )
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import CreateNetwork, Plan, Step
+from overweave.remote.steps import CreateNetwork, Plan, RemoveNetwork, Step
 
 OVERLAY_PREFIX_LENGTH = 24
 """The prefix length of an overlay's subnet, the same that engines choose."""
@@ -29,7 +32,7 @@ def assign_subnets(plan: Plan, facts: FleetFacts) -> Plan:
     """Return the plan with explicit subnets for new networks where Docker's own choice could clash with
     addresses in use, and with the docker_gwbridge that an overlay's first container needs."""
     created = [step for step in plan.steps if isinstance(step, CreateNetwork)]
-    without_subnet = [step for step in created if not step.spec["IPAM"]["Config"]]
+    without_subnet = [step for step in created if not step.pools]
     chosen = _choose_subnets(without_subnet, facts) if without_subnet else {}
 
     def add_subnet_to_step(step: Step) -> Step:
@@ -45,6 +48,24 @@ def assign_subnets(plan: Plan, facts: FleetFacts) -> Plan:
     # A new overlay is proven with a container on each host.
     joining = facts.fleet.names if any(step.spec["Driver"] == OVERLAY for step in created) else ()
     return gateway_bridge.prepend_bridge_creation(Plan(stages), facts, joining)
+
+
+def refuse_taken_subnets(plan: Plan, facts: FleetFacts) -> Iterator[Refused]:
+    """Yield a refusal for each new overlay whose subnet overlaps that of an overlay which stays.
+
+    A swarm would accept such a network, and let every container that joins it time out.
+    """
+    # A deployment may be about to move the main network, whose wanted subnet is compared elsewhere.
+    ignored = {facts.fleet.network.name, *(s.name for s in plan.steps if isinstance(s, RemoveNetwork))}
+    for step in (s for s in plan.steps if isinstance(s, CreateNetwork) and s.spec["Driver"] == OVERLAY):
+        # Docker lets a network with a range share its subnet.
+        wanted = [*parse_ipv4_subnets(pool["Subnet"] for pool in step.pools if not pool.get("IPRange"))]
+        others = (n for n in facts.hosts[step.host].networks if n.driver == OVERLAY and n.name not in ignored)
+        for other in others:
+            for subnet, taken in product(wanted, parse_ipv4_subnets(other.subnets)):
+                if subnet.overlaps(taken):
+                    message = f"network {step.name} can't have {subnet}: the overlay {other.name} has {taken}"
+                    yield Refused(message, hint="choose another subnet, or name none")
 
 
 def _choose_subnets(steps: list[CreateNetwork], facts: FleetFacts) -> Mapping[tuple[str, str], IPv4Network]:

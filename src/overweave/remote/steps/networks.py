@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import secrets
 import shlex
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from typing import Any
 
@@ -48,7 +48,7 @@ class CreateNetwork(HostStep):
     affects = ()
 
     def __str__(self) -> str:
-        subnets = ", ".join(_format_ipam_pool(c) for c in self.spec["IPAM"]["Config"])
+        subnets = ", ".join(map(_format_ipam_pool, self.pools))
         shown = {} if self.name == GATEWAY_BRIDGE else self.spec["Options"]
         if ROUTED_LABEL in (self.spec.get("Labels") or ()):
             shown = {"mtu": shown[MTU_OPTION]}
@@ -61,6 +61,11 @@ class CreateNetwork(HostStep):
         internal = ", internal" if self.spec.get("Internal") else ""
         details = f"{subnets or 'any subnet'}{internal}{options}"
         return f"create {self.spec['Driver']} network {self.name} ({details})"
+
+    @property
+    def pools(self) -> Sequence[Mapping[str, Any]]:
+        """The requested subnets, with their ranges. If there are none, the engine chooses."""
+        return tuple(self.spec["IPAM"]["Config"])
 
     @property
     def remedy(self) -> Remedy:

@@ -69,3 +69,31 @@ def test_declared_subnet_covering_ssh_client_address_is_error():
             "choose another subnet: 192.168.252.0/22 is free on all hosts",
         )
     ]
+
+
+def make_swarm(networks):
+    site = make_deployed_site(inventory_of(2, **SWARM_SETTINGS))
+    site.pool = "10.240.0.0/12"
+    return SimulatedFleet(networks, site=site)
+
+
+@pytest.mark.parametrize("kind", [SHOP, MESH], ids=["bridge", "overlay"])
+def test_network_with_a_subnet_exists_before_an_engine_chooses_one_for_another(kind):
+    world = make_swarm({"any": kind, "fixed": kind | {"subnets": ["10.240.1.0/24"]}})
+    (stage,) = (stage for stage in world.decide().plan.stages if stage.title == "networks")
+    assert [step.name for step in stage.steps if step.host == "host1"] == ["fixed", "any"]
+    assert not stage.together
+
+
+def test_overlay_is_refused_if_another_overlay_has_a_part_of_its_subnet():
+    world = make_swarm({"mesh": MESH | {"subnets": ["10.78.0.0/16"]}})
+    world.make("host1", "theirs", "overlay", Scope="swarm", IPAM={"Config": [{"Subnet": "10.78.1.0/24"}]})
+    (refusal,) = world.refused()
+    assert "network mesh can't have 10.78.0.0/16: the overlay theirs has 10.78.1.0/24" in refusal
+
+
+def test_overlay_may_have_the_subnet_of_one_that_the_same_plan_removes():
+    world = make_swarm({"old": MESH | {"subnets": ["10.78.0.0/24"]}})
+    world.apply()
+    world.wanted = {"new": world.wanted["old"]}
+    assert world.refused() == []
