@@ -31,7 +31,6 @@ from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Severity
 from overweave.core.model import Batch
 from overweave.core.not_asked import UnreachableHosts, format_not_asked
-from overweave.core.wording import join_first_items
 from overweave.overlay.proof.choice import DEFAULT_CHECK_TIMEOUT, select_checks
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
@@ -217,23 +216,22 @@ def asking(session: Session, *, yes: bool, stderr: bool, prints: bool = True) ->
         connections."""
         if not plan:
             return
-        from overweave.cli.report import access, cuts, plan_text, text
-        from overweave.overlay.engines import restarts
+        from overweave.cli.report import access, cuts, plan_text, text, truncation
         from overweave.remote.steps.endpoints import DetachContainer
 
         if prints:
             text.console(stderr=stderr).print(plan_text.render_applied_plan(plan, session.fleet.names))
-        if question := restarts.format_restart_prompt(plan):
+        if question := plan_text.format_restart_prompt(plan):
             # Imported late: only a deployment with a store asks.
             from overweave.backends.choice import suggest_swarm_backend
 
             alternative = suggest_swarm_backend(session.wanted, session.found.hosts)
             confirm(f"{question} {alternative}".rstrip(), yes=yes)
-        if detached := [
-            *{f"{s.container} on {s.host}": s for s in plan.steps if isinstance(s, DetachContainer)}
-        ]:
+        if detached := dict.fromkeys(
+            (s.container, s.host) for s in plan.steps if isinstance(s, DetachContainer)
+        ):
             detach_warning = "These lose their connections on the network, and may get other addresses"
-            confirm(f"{detach_warning}: {join_first_items(detached, 30)}.", yes=yes)
+            confirm(f"{detach_warning}: {truncation.summarize_containers(detached)}.", yes=yes)
         if widening := access.describe_widening(plan):
             if yes or not sys.stdin.isatty():
                 # Scripts have always widened a policy without --yes.

@@ -22,12 +22,12 @@ from overweave.cli.execution.session import Progress, add_given_key, confirm, lo
 from overweave.cli.report import data, findings_text, plan_text, text
 from overweave.cli.report.projects import placements_to_json, render_placements, summarize_placements
 from overweave.cli.report.serialise import build_json_report
+from overweave.cli.report.truncation import MAX_REMINDER_LENGTH, summarize_containers
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import UsageError
 from overweave.core.files import write_atomically
 from overweave.core.model import Fleet
 from overweave.core.protocols import Activity
-from overweave.core.wording import join_first_items
 from overweave.inventory.compose.read import read_projects
 from overweave.projects.model import Bundle
 from overweave.projects.placement import parse_places, parse_socket_users
@@ -219,12 +219,10 @@ def _confirm_once(run: TaskRun) -> Callable[[UpPlan, Plan], None]:
             shown[:], is_announced = [places], bool(list_docker_install_hosts(new.steps))
         asking(run.session, yes=run.options.yes, stderr=run.files.on_stdout, prints=False)(new)
         if stopped := [
-            f"{name} on {step.host}"
-            for step in new.steps
-            if isinstance(step, ServiceStep)
-            for name in step.restarts
+            (name, step.host) for step in new.steps if isinstance(step, ServiceStep) for name in step.restarts
         ]:
-            confirm(f"These may restart or stop: {join_first_items(stopped, 30)}.", yes=run.options.yes)
+            names = summarize_containers(stopped, MAX_REMINDER_LENGTH)
+            confirm(f"These may restart or stop: {names}.", yes=run.options.yes)
 
     return confirm_new_steps
 

@@ -14,12 +14,13 @@ from overweave.core.grouping import group_by_key
 from overweave.core.model import ANCHOR_PREFIX
 from overweave.core.wording import format_count, join_first_items
 from overweave.overlay.engines.restarts import describe_deleted
-from overweave.remote.steps import Plan, RestartEngine, Step, WriteFile
+from overweave.remote.steps import Plan, RestartEngine, Step, UpgradeEngine, WriteFile
 from overweave.remote.steps.packages import list_docker_install_hosts
 
 from . import access, cuts
 from .terminal import apply_hanging_indent, summarize
 from .truncation import (
+    MAX_REMINDER_LENGTH,
     format_host_names,
     join_truncated,
     render_omitted_count,
@@ -73,6 +74,15 @@ def render_applied_plan(result: Plan, order: Sequence[str]) -> RenderableType:
         *(Text(f"{summarize_hosts(hosts)}: {what}", style="yellow") for what, hosts in harms.items()),
     ]
     return summarize(render_plan(result, order), apply_hanging_indent(summary))
+
+
+def format_restart_prompt(plan: Plan) -> str:
+    """Return the text to confirm before a plan restarts engines; empty if no user's container stops."""
+    steps = [step for step in plan.steps if isinstance(step, RestartEngine | UpgradeEngine)]
+    restarted = ((name, step.host) for step in steps for name in step.stops if name not in step.deletes)
+    names = summarize_containers(restarted, MAX_REMINDER_LENGTH)
+    parts = [f"Engines restart, and these containers with them: {names}."] if names else []
+    return " ".join([*parts, *describe_deleted(plan)])
 
 
 def describe_interruptions(plan: Plan, *also_stopped: str) -> str:

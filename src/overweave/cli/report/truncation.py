@@ -22,6 +22,8 @@ MAX_NODESET_LENGTH = 200
 MAX_HOSTS_LENGTH = 45
 """With a project's and a service's name, this fills a row of 80 columns."""
 MAX_CONTAINERS_LENGTH = 400
+MAX_REMINDER_LENGTH = 120
+"""For a question about containers that the plan above it has just named."""
 MAX_DIGITS = 9
 """A longer number is part of the name, such as a serial number, and is not for counting."""
 NO_NUMBER = -1
@@ -72,15 +74,17 @@ def summarize_hosts(hosts: Sequence[str], max_length: int = MAX_NODESET_LENGTH) 
     return join_first_items(hosts, _count_fitting(hosts, max_length))
 
 
-def summarize_containers(containers: Iterable[tuple[str, str]]) -> str:
+def summarize_containers(
+    containers: Iterable[tuple[str, str]], max_length: int = MAX_CONTAINERS_LENGTH
+) -> str:
     """Describe pairs of a container's name and its host in a few lines. Each name appears once."""
     names = group_by_key((tuple(hosts), name) for name, hosts in group_by_key(containers).items())
     parts = [
-        f"{join_first_items(group, _count_fitting(group, MAX_NODESET_LENGTH))} on "
+        f"{join_first_items(group, _count_fitting(group, max_length // 2))} on "
         f"{summarize_hosts(hosts, MAX_HOSTS_LENGTH)}"
         for hosts, group in names.items()
     ]
-    fitting = _count_fitting(parts, MAX_CONTAINERS_LENGTH)
+    fitting = _count_fitting(parts, max_length)
     omitted = sum(len(hosts) * len(group) for hosts, group in [*names.items()][fitting:])
     return "; ".join(parts[:fitting]) + (f"; and {omitted} more (--verbose shows all)" if omitted else "")
 

@@ -1,4 +1,4 @@
-"""Describes what an engine's restart does to its containers, and builds the prompt that confirms it. Pure."""
+"""Describes what an engine's restart does to its containers. Pure."""
 
 from __future__ import annotations
 
@@ -21,16 +21,6 @@ def list_auto_remove_containers(engine: Engine | Absent) -> tuple[str, ...]:
     """List the users' containers that remove themselves when they stop (``--rm``)."""
     containers = engine.containers if isinstance(engine, Engine) else ()
     return tuple(sorted(c.name for c in containers if c.removes_itself))
-
-
-def format_restart_prompt(plan: Plan) -> str:
-    """Return the text to confirm before a plan restarts engines; empty if no user's container stops."""
-    steps = [step for step in plan.steps if isinstance(step, RestartEngine | UpgradeEngine)]
-    restarted = [f"{name} on {s.host}" for s in steps for name in s.stops if name not in s.deletes]
-    if len(restarted) > 30:
-        restarted[30:] = [f"and {len(restarted) - 30} more (--verbose shows all in the plan)"]
-    parts = [f"Engines restart, and these containers with them: {', '.join(restarted)}."] if restarted else []
-    return " ".join([*parts, *describe_deleted(plan)])
 
 
 def describe_deleted(plan: Plan) -> list[str]:

@@ -7,9 +7,10 @@ from dataclasses import replace
 from tests.contract.fakes import FakeEngine
 from tests.golden.site import Site, inventory_of
 
-from overweave.overlay.engines.restarts import format_restart_prompt, make_restart_step
+from overweave.cli.report.plan_text import format_restart_prompt
+from overweave.overlay.engines.restarts import make_restart_step
 from overweave.remote.facts.docker.engine import Container, fetch_engine_facts
-from overweave.remote.steps import Stage, make_plan
+from overweave.remote.steps import RestartEngine, Stage, make_plan
 
 RUNNING = {"image": "x", "running": True, "labels": {}}
 
@@ -27,6 +28,13 @@ def test_restart_prompt_separates_restarted_from_deleted_containers():
     assert format_restart_prompt(make_plan(Stage("", (step,)))) == (
         "Engines restart, and these containers with them: web on host1. "
         "The restart DELETES these, because they run with --rm: job on host1."
+    )
+
+
+def test_restart_prompt_for_fifty_hosts_names_a_few_containers_and_counts_the_rest():
+    steps = (RestartEngine(f"node{n}.fra.example.com", "why", (f"shop-web-{n}",)) for n in range(1, 51))
+    assert format_restart_prompt(make_plan(Stage("", tuple(steps)))).endswith(
+        "; shop-web-3 on node3.fra.example.com; and 47 more (--verbose shows all)."
     )
 
 
