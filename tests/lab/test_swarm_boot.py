@@ -18,6 +18,18 @@ systemctl stop overweave-boot
 space=/run/docker/netns/1-$(docker network inspect -f '{{{{.Id}}}}' overweave | head -c 10)
 nsenter --net=$space bridge fdb replace {mac} dev vxlan0 dst {vtep} self permanent
 """
+PIN_ADDRESS = """\
+systemctl stop overweave-boot
+for name in {names}; do
+  docker update --restart no $name
+  kill -9 $(docker inspect -f '{{{{.State.Pid}}}}' $name)
+  docker wait $name
+  docker network connect --ip {address} overweave $name
+  docker update --restart always $name
+  docker start $name &
+done
+wait
+"""
 
 
 @pytest.mark.parametrize(
@@ -62,3 +74,25 @@ def test_containers_restart_and_reconnect_after_fleet_power_loss(engine, manager
         assert not all_talk()
         bed.do("host3", "systemctl restart overweave-boot")
         wait_for(all_talk, 60, "the corrected FDB entry")
+
+
+def test_boot_unit_frees_an_anchor_of_a_taken_address_and_leaves_that_of_another_container(tmp_path):
+    with swarms.create_swarm_bed("28", tmp_path, hosts=2) as bed:
+        bed.deploy().ok()
+        anchor, taken = "overweave-anchor-overweave-host2", "10.211.9.9"
+        swarms.run_idle_container(bed, "host1", "holder", f"--network overweave --ip {taken}")
+        for name in ("client", "pinned"):
+            swarms.run_idle_container(bed, "host2", name)
+        # A failed start leaves this state only now and then.
+        bed.do("host2", PIN_ADDRESS.format(names=f"{anchor} pinned", address=taken))
+        mac = bed.do("host1", "docker exec holder cat /sys/class/net/eth0/address").strip()
+        bed.do("host2", MISDIRECT_FDB_ENTRY.format(mac=mac, vtep=f"{swarms.LAN}.99"))
+
+        bed.do("host2", "systemctl restart overweave-boot")
+        wait_for(lambda: bed.do("host2", f"docker ps -qf name={anchor}"), 150, "the anchor")
+        journal = bed.do("host2", "journalctl -u overweave-boot")
+        assert f"pinned asks for {taken} on overweave, which may be taken" in journal
+        assert f"corrected the FDB entry of {taken}" in journal
+        assert taken in bed.do("host2", "docker inspect pinned")
+        ping = ("docker", "exec", "holder", "ping", "-c", "1", "-w", "1", anchor)
+        wait_for(lambda: bed.hosts[0].run(ping).ok, 60, "the anchor's answer")

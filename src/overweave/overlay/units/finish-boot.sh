@@ -109,6 +109,23 @@ renew_address() { # ID NAME: restarts it if the swarm has not assigned its addre
   false
 }
 
+# A start that fails after the swarm has assigned an address leaves that address in the container, as if --ip had
+# asked for it (measured with 28). Once another container has it, each start times out. Only an anchor is known to
+# want no fixed address.
+release_addresses() { # ID NAME
+  asked='{{range $name, $its := .NetworkSettings.Networks}}{{$name}} {{json $its.IPAMConfig}}{{println}}{{end}}'
+  anchored=$(timeout 20 docker inspect --format '{{index .Config.Labels "io.overweave.anchor"}}' "$1" 2> /dev/null)
+  timeout 20 docker container inspect --format "$asked" "$1" 2> /dev/null |
+    sed -n 's/ .*"IPv4Address":"\([0-9][0-9.]*\)".*/ \1/p' | while read -r on address; do
+    if [ "$on" = "$anchored" ]; then
+      timeout 60 docker network connect "$on" "$1" 2>&1 && echo "$2 no longer asks for $address"
+    else
+      echo "$2 asks for $address on $on, which may be taken: if you did not choose that address," \
+        "create the container again"
+    fi
+  done
+}
+
 start() { # ID NAME
   count=$(cat "$tried/$1" 2> /dev/null)
   why=$(docker inspect --format '{{.State.Error}}' "$1" 2> /dev/null)
@@ -123,6 +140,7 @@ start() { # ID NAME
   *"context deadline exceeded"* | *"could not find a network matching"*)
     # The control plane failed, not the container, so this try does not count.
     echo "${count:-0}" > "$tried/$1"
+    case $said in *"attaching to network failed"*) release_addresses "$1" "$2" ;; esac
     false
     ;;
   *) false ;;
@@ -295,6 +313,8 @@ while [ "$good" -lt 2 ]; do
     [ "$swarm" ] || gossip "$overlays" "$@"
     # Until a manager answers, each start fails and would use up one of the container's tries.
     [ "${swarm:-active}" != active ] || containers "$overlays"
+    # A container that never starts must not keep the others apart.
+    [ "$swarm" != active ] || [ ! "$missing" ] || redirect_fdb "$overlays"
   else
     missing="; the engine does not answer"
     start_engine
