@@ -17,7 +17,7 @@ def test_listed_subnet_is_refused_while_taken_and_is_not_given_to_another_new_ne
         bed.deploy().ok()
         # The swarm's next choice, after that for its ingress network.
         subnet = "10.240.1.0/24"
-        networks = dict.fromkeys("abcd", OVERLAY) | {"proxy": OVERLAY | {"subnets": [subnet]}}
+        networks = {f"app{n}": OVERLAY for n in range(4)} | {"proxy": OVERLAY | {"subnets": [subnet]}}
         bed.write(bed.inventory.name, bed.wanted() | {"networks": networks})
 
         bed.do("host1", f"docker network create -d overlay --subnet {subnet} theirs")
