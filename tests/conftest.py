@@ -17,7 +17,7 @@ os.environ["HYPOTHESIS_NO_PLUGINS"] = "1"
 from hypothesis import HealthCheck, settings
 from tests.harness.finalizers import _ignore_finalizers_without_stack  # noqa: F401
 
-pytest_plugins = ["tests.harness.order", "tests.harness.tiers", "tests.harness.timings"]
+pytest_plugins = [f"tests.harness.{name}" for name in ("areas", "order", "tiers", "timings")]
 
 # A shell starts what it puts in the background with Ctrl-C ignored, and everything that pytest starts would
 # inherit that: tests that send one would wait for ever.

@@ -8,9 +8,14 @@ import shutil
 import subprocess
 from functools import cache
 
+from tests.harness import ci_list
+
 from overweave.lab import requirements
 
-UNIT, KERNEL, LAB, LONG = TIERS = "unit", "kernel", "lab", "long"
+UNIT, KERNEL, WIDE, LONG = "unit", "kernel", "wide", "long"
+TIERS = UNIT, KERNEL, ci_list.SMOKE, ci_list.CI, WIDE, LONG
+LAB = "lab"
+"""The mark of the tests that boot hosts, in whichever tier."""
 
 KERNEL_PROGRAMS = {
     "ip": "iproute2",
@@ -40,8 +45,15 @@ PROGRAMS_BY_TEST = {
 
 
 def find_tier(item):
-    """Return the tier of a test, by its marks."""
-    return next((tier for tier in (LONG, LAB, KERNEL) if item.get_closest_marker(tier)), UNIT)
+    """Return the tier of a test, by its marks and by tests/ci.toml."""
+    if item.get_closest_marker(LONG):
+        return LONG
+    if item.get_closest_marker(LAB):
+        listed = ci_list.find_lab(item.nodeid)
+        return listed.tier if listed else WIDE
+    if ci_list.is_left_to_ci(item.nodeid):
+        return ci_list.CI
+    return KERNEL if item.get_closest_marker(KERNEL) else UNIT
 
 
 def list_missing_packages(item):

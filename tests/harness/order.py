@@ -9,6 +9,7 @@ import os
 import re
 
 import pytest
+from tests.harness import ci_list
 from tests.lab.marks import CURRENT_ID
 from xdist.scheduler import LoadFileScheduling
 
@@ -67,7 +68,10 @@ def find_chain_position(nodeid):
 
 
 def find_group(nodeid):
-    """Name the tests that run together, in one shard and on one worker: a chain, or else a file."""
+    """Name the tests that run together, in one shard and on one worker: a list of tests/ci.toml, a
+    chain, or else a file."""
+    if listed := ci_list.find_lab(nodeid):
+        return f"list {listed.name}"
     chain, _ = find_chain_position(nodeid)
     return f"chain {chain}" if chain < len(CHAINS) else nodeid.partition("::")[0]
 
@@ -79,7 +83,8 @@ def pytest_collection_modifyitems(config, items):
     def rank(item):
         chain, file = find_chain_position(item.nodeid)
         late = chain == CHAINS.index(("", MIXED_STATE_FILES)) and "deployed" in item.fixturenames
-        return item.get_closest_marker("lab") is None, chain, late, file
+        position = ci_list.find_position(item.nodeid)
+        return item.get_closest_marker("lab") is None, position is None, position or (chain, late, file)
 
     groups = {}
     for item in sorted(items, key=rank):

@@ -8,13 +8,16 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.harness import machine
+from tests.harness import ci_list, machine
 
-from overweave.lab import image, packages, recipe
+from overweave.lab import image, packages, recipe, stand_ins
 
 SKIP_PREFIX = "this machine lacks "
 REQUIRE_ALL = "OVERWEAVE_REQUIRE_ALL"
 """If this variable is set, as in CI, a test that can't run is a failure."""
+COMMANDS = dict.fromkeys(machine.TIERS, "scripts/test") | {
+    tier: f"scripts/test --{tier}" for tier in (ci_list.CI, machine.WIDE, machine.LONG)
+}
 
 
 def pytest_addoption(parser):
@@ -46,13 +49,23 @@ def pytest_runtestloop(session):
     for line in lines:
         print(line)
     # A lab builds its own image when it needs one, but in a whole run that would starve the other labs.
-    is_whole_run = session.config.args_source != pytest.Config.ArgsSource.ARGS
-    if is_whole_run and {(machine.LAB, ""), (machine.LONG, "")} & obstacles.keys():
-        packages.ensure(print)
-        # A build uses one processor.
-        with ThreadPoolExecutor(os.cpu_count()) as pool:
-            list(pool.map(lambda engine: image.ensure_engine_image(engine, print), recipe.RECIPES))
+    config = session.config
+    if config.args_source != pytest.Config.ArgsSource.ARGS and not config.getoption("area", None):
+        labs = (item for item in session.items if item.get_closest_marker(machine.LAB))
+        _build_images({machine.find_tier(item) for item in labs if not machine.find_obstacle(item)})
     return True
+
+
+def _build_images(tiers):
+    if not tiers:
+        return
+    packages.ensure(print)
+    engines = ci_list.SMOKE_ENGINES if tiers == {ci_list.SMOKE} else recipe.RECIPES
+    # A build uses one processor.
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        list(pool.map(lambda engine: image.ensure_engine_image(engine, print), engines))
+    if ci_list.SMOKE in tiers:
+        stand_ins.ensure_profile_layers(ci_list.SMOKE_PROFILES, print)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -87,7 +100,7 @@ class TierSummary:
         if self.ran or self.not_run:
             terminalreporter.section("tiers")
             for tier in machine.TIERS:
-                for line in self._describe_tier(tier) or [f"{tier}: not selected"]:
+                for line in self._describe_tier(tier) or [f"{tier}: not selected; {COMMANDS[tier]} runs it"]:
                     terminalreporter.write_line(line)
 
     def _describe_tier(self, tier):

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests.harness.ci_list import count_boot
 from tests.harness.second_try import boot_with_second_try
 
 from overweave.lab import Lab
@@ -63,6 +64,7 @@ def create_fresh_lab(
 ) -> Lab:
     """Create a lab. One of this name that a killed run left is removed first: the slot guarantees it is
     unused."""
+    count_boot()
     for lab in Lab.all():
         if lab.name == name:
             lab.down()

@@ -4,9 +4,11 @@
 """
 
 import os
+import re
 
 import pytest
 from tests.lab import routed
+from tests.lab.bed import CHECKOUT
 from tests.lab.campaign.faults import FAULTS, HARMLESS
 from tests.lab.campaign.run import OUTRIGHT, format_outcome_row, format_outcome_table, run_campaign
 from tests.lab.campaign.site import ON_ONE_NETWORK, ON_PROJECT_NETWORK, ROLES, start_campaign_site
@@ -53,9 +55,15 @@ def test_check_detects_a_sample_of_injected_faults_and_names_each_cause(deployed
     assert not [one.fault.name for one in broke if one.named != OUTRIGHT]
 
 
-def assert_causes_are_named(broke, outright):
+def read_named_causes(row):
+    """Return how many causes the manual says are named, on the network in this row of its table."""
+    page = (CHECKOUT / "docs/reference/measurements.md").read_text()
+    return int(re.search(rf"(?m)^\| {row} \|.* (\d+) \|$", page)[1])
+
+
+def assert_causes_are_named(broke, row):
     assert [one.fault.name for one in broke if not one.right] == ["connections cut after 20 kB"]
-    assert sum(one.named == OUTRIGHT for one in broke) >= outright
+    assert sum(one.named == OUTRIGHT for one in broke) >= read_named_causes(row)
     assert sum(bool(one.named) for one in broke) >= 0.9 * len(broke)
 
 
@@ -63,22 +71,29 @@ def assert_causes_are_named(broke, outright):
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_check_detects_full_set_of_injected_faults_and_names_90_percent_of_causes(deployed):
-    assert_causes_are_named(run_and_verify_campaign(deployed, (*FAULTS, *HARMLESS)), 45)
+    row = "swarm, main" if deployed.hosts[0].engine == CURRENT else "Consul, main"
+    assert_causes_are_named(run_and_verify_campaign(deployed, (*FAULTS, *HARMLESS)), row)
 
 
 @on_current
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_check_detects_injected_faults_on_project_network_of_swarm(deployed):
-    assert_causes_are_named(run_and_verify_campaign(deployed, (*FAULTS, *HARMLESS), ON_PROJECT_NETWORK), 45)
+    assert_causes_are_named(
+        run_and_verify_campaign(deployed, (*FAULTS, *HARMLESS), ON_PROJECT_NETWORK), "swarm, of a project"
+    )
 
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("roles", [ON_ONE_NETWORK, ON_PROJECT_NETWORK], ids=["main", "project"])
-def test_check_detects_injected_faults_on_routed_network(roles, tmp_path):
+@pytest.mark.parametrize(
+    ("roles", "row"),
+    [(ON_ONE_NETWORK, "routed, main"), (ON_PROJECT_NETWORK, "routed, of a project")],
+    ids=["main", "project"],
+)
+def test_check_detects_injected_faults_on_routed_network(roles, row, tmp_path):
     """The network uses port 4789, which the faults refer to."""
     with routed.create_routed_bed(tmp_path, [CURRENT] * 3) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"routed": {"port": 4789}})
         bed.deploy().ok()
-        assert_causes_are_named(run_and_verify_campaign(bed, (*FAULTS, *HARMLESS), roles), 33)
+        assert_causes_are_named(run_and_verify_campaign(bed, (*FAULTS, *HARMLESS), roles), row)

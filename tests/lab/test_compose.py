@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shlex
-import shutil
 import signal
 from collections import Counter
 from contextlib import contextmanager, suppress
@@ -24,10 +23,8 @@ from tests.lab.routed import read_kernel_states
 from tests.lab.swarms import create_swarm_bed, run_idle_container
 from tests.lab.test_conformance import assert_nothing_is_left, is_monitor_healthy
 from tests.lab.test_forward import connect, fetch_hostname, start_forward
-from tests.unit.inventory.test_compose import CASES, MAIN, TIED, write_files
 
 from overweave.core.errors import DeadlineExceeded
-from overweave.inventory.compose.read import read_project
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
@@ -100,21 +97,6 @@ def await_database(bed, host, project="shop"):
 
 def list_findings(ran):
     return {(finding["check"], finding["severity"]) for finding in json.loads(ran.out)["findings"]}
-
-
-def test_own_reader_agrees_with_compose(tmp_path, monkeypatch):
-    with create_swarm_bed(CURRENT, tmp_path, hosts=1) as bed:
-        shutil.copy(f"/proc/{bed.hosts[0].pid}/root/usr/libexec/docker/cli-plugins/docker-compose", tmp_path)
-    (tmp_path / "docker").write_text('#!/bin/sh\nshift; "$0-compose" "$@" && : > resolved\n')
-    (tmp_path / "docker").chmod(0o755)
-    for number, files in enumerate(({MAIN: TIED}, *(files for files, _ in CASES.values()))):
-        source, projects = write_files(tmp_path / str(number), files), []
-        for path in ("/nonexistent", str(tmp_path)):
-            with monkeypatch.context() as patch:
-                patch.setenv("PATH", path)
-                projects.append(read_project(source, HOSTS))
-        assert source.file.with_name("resolved").exists(), files
-        assert projects[0] == projects[1], files
 
 
 def test_tutorial_runs_as_written(tmp_path):

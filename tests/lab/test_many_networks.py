@@ -5,6 +5,7 @@ import sys
 
 import pytest
 from benchmarks.phases import COMMAND, count_requests
+from tests.lab.bed import CHECKOUT
 from tests.lab.marks import CURRENT
 from tests.lab.swarms import create_swarm_bed
 
@@ -55,8 +56,17 @@ def require_hidden_anchors(bed):
     assert "overweave-anchor-" not in bed.fab("networks", "--tree").ok().out
     assert "overweave-anchor-" in bed.fab("networks", "--tree", "--verbose").ok().out
     assert re.search(r"shop_n3 .* 0 on host", bed.fab("networks").ok().out)
-    assert len(bed.do("host1", "docker ps | grep -v ' overweave-anchor-'").splitlines()) == 1
-    assert len(bed.do("host1", "docker ps -q --filter label=io.overweave.anchor").split()) == 8
+
+    page = (CHECKOUT / "docs/containers.md").read_text().partition("## Hide the anchors")[2]
+    hiding, showing = re.findall(r"(?m)(?:^    |`)(docker ps [^`\n]+)", page)[:2]
+    bed.do("host1", f"docker run -d --name app --network shop_n3 {bed.image} sleep 1d")
+    everything, without_anchors, anchors = (
+        {row.split()[-1] for row in bed.do("host1", command).splitlines()[1:]}
+        for command in ("docker ps", hiding, showing)
+    )
+    assert (without_anchors, anchors, len(anchors)) == ({"app"}, everything - {"app"}, 8)
+    assert re.search(r"shop_n3 .* 1 on host1", bed.fab("networks").ok().out)
+    bed.do("host1", "docker rm -f app")
 
 
 def require_rollback_of_concurrent_steps(bed):

@@ -112,12 +112,33 @@ def expect_no_lost_request(bed):
     assert set(answers) == {"200"}
 
 
-def assert_is_part(part, whole):
-    for key, value in part.items():
-        if isinstance(value, dict) and key != "Labels":
-            assert_is_part(value, whole[key])
-        else:
-            assert value == whole[key] or value == whole[key] | {HOST_LABEL: "host1"}, key
+ENDPOINT = ("IPAddress", "IPPrefixLen", "GlobalIPv6Address", "GlobalIPv6PrefixLen", "NetworkID")
+NETWORKING = ["HostConfig.NetworkMode", *(f"NetworkSettings.Networks.proxy.{field}" for field in ENDPOINT)]
+SHARED_FIELDS = {
+    "0": ["Id", "Names", "Image", "Labels", "State", "Ports", *NETWORKING],
+    "1": [
+        *("Id", "Name", "Config.Image", "Config.Labels", "NetworkSettings.Ports", *NETWORKING),
+        *("State.Status", "State.Running", "State.Paused", "State.Health.Status"),
+    ],
+    "2": ["Name", "Id", "Driver", "Scope", "Internal", "Ingress", "Labels"],
+}
+"""All that the socket tells in a container's entry, in its details, and of a network."""
+
+
+def flatten_fields(answer, prefix=""):
+    fields = {}
+    for key, value in answer.items():
+        is_nested = isinstance(value, dict) and key not in ("Labels", "Ports")
+        fields |= flatten_fields(value, f"{prefix}{key}.") if is_nested else {prefix + key: value}
+    return fields
+
+
+def assert_shares_exactly_its_fields(fleet, real):
+    real = flatten_fields(real)
+    for labels in ("0.Labels", "1.Config.Labels"):
+        real[labels] |= {HOST_LABEL: "host1"}
+    names = (f"{answer}.{field}" for answer, fields in SHARED_FIELDS.items() for field in fields)
+    assert flatten_fields(fleet) == {name: real[name] for name in names}
 
 
 def assert_socket_agrees_with_engine(bed):
@@ -136,7 +157,7 @@ def assert_socket_agrees_with_engine(bed):
     )
     assert [*seen["events"], seen["last"]] == ["start", "health_status: healthy", 403, 403, 404, "die"]
     assert sorted(seen["names"]) == ["blog-web-1", "edge-proxy-1", "shop-web-1"]
-    assert_is_part(seen["fleet"], seen["real"])
+    assert_shares_exactly_its_fields(seen["fleet"], seen["real"])
     assert not re.search("A=b|sleep|Mounts", json.dumps(seen["fleet"]))
 
 
@@ -154,6 +175,23 @@ def test_page_runs_and_traefik_follows_all_hosts_through_restarts(tmp_path):
         assert ("socket.view", "error") in list_findings(bed.fab("check", "--json"))
         bed.fab("repair", "--yes").ok()
         await_status(bed, "blog", 200)
+
+
+def test_check_names_an_oversized_container_and_a_stale_mount_of_the_socket(tmp_path):
+    with run_page(tmp_path) as bed:
+        label = "big=$(head -c 70000 /dev/zero | tr '\\0' x)"
+        bed.do("host2", f"docker run -d --name large --network proxy -l {label} traefik/whoami")
+        checked = bed.fab("check", "--json")
+        assert ("socket.size", "error") in list_findings(checked)
+        assert "edge-proxy-1 does not see large" in checked.out
+        bed.do("host2", "docker rm -f large")
+
+        bed.do("host1", "systemctl stop overweave-socket.socket; systemctl start overweave-socket.socket")
+        assert ("socket.mount", "error") in list_findings(bed.fab("check", "--json"))
+        bed.fab("repair", "--yes").ok()
+        run_site(bed, "host2", "new")
+        await_status(bed, "new", 200)
+        bed.fab("check").ok()
 
 
 @pytest.mark.long

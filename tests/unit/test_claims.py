@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+from tests.harness import ci_list
 
 ROOT = Path(__file__).parents[2]
 CLAIMS = {
@@ -31,6 +30,20 @@ CLAIMS = {
     ),
     "follows a packet to the hop that drops it": (
         "root_cause all_diagnostic_commands_blame_the_firewall_rule_that_drops_vxlan[docker28]"
+    ),
+    "can repeat the probes for Prometheus": (
+        "monitor monitor_service_stays_correct_through_install_host_changes_repair_and_removal[docker28]"
+    ),
+    "`overweave watch`": "watch watch_shows_failure_and_recovery_in_terminal_and_in_history[docker28]",
+    "shows who talks to whom": "compose tutorial_runs_as_written",
+    "brings a container's port to your own machine": (
+        "forward forward_follows_alias_to_container_on_another_host[docker28]"
+    ),
+    "On bare hosts, add `--install-docker": (
+        "first_use first_page_takes_bare_hosts_to_an_application_in_two_commands"
+    ),
+    "--open-firewall` to `up`": (
+        "open_firewall firewall_opens_only_for_fleet_hosts_and_destroy_restores_rules[docker28]"
     ),
     "A failed deployment rolls back": (
         "take_back failure_in_last_step_rolls_back_and_restores_user_containers[docker28]"
@@ -100,11 +113,10 @@ def test_each_feature_claim_mapped_to_a_test_still_appears_in_readme(claim):
     assert claim in " ".join((ROOT / "README.md").read_text().split())
 
 
-def test_ci_runs_an_integration_test_for_every_readme_claim_and_safety_guarantee(monkeypatch):
-    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
+def list_claimed_tests():
     names = (*CLAIMS.values(), *(name for names in PROMISES.values() for name in names))
-    tests = {"tests/lab/test_{}.py::test_{}".format(*test.split(" ", 1)) for test in names}
-    files = sorted({test.partition("::")[0] for test in tests})
-    words = (sys.executable, "-m", "pytest", "--collect-only", "--quiet", "-p", "no:cacheprovider", *files)
-    selected = subprocess.run(words, cwd=ROOT, check=True, capture_output=True, text=True).stdout
-    assert tests - set(selected.splitlines()) == set()
+    return {"tests/lab/test_{}.py::test_{}".format(*test.split(" ", 1)) for test in names}
+
+
+def test_ci_runs_an_integration_test_for_every_readme_claim_and_safety_guarantee():
+    assert {test for test in list_claimed_tests() if not ci_list.find_lab(test)} == set()

@@ -19,7 +19,7 @@ def run_pytest(tmp_path):
     """A function that runs pytest on three files, with an empty PATH so that not even root can start a
     lab."""
     (tmp_path / "conftest.py").write_text(CONFTEST)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  unit\n  lab\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  unit\n  lab\n  wide\n")
     for name in "abc":
         (tmp_path / f"test_{name}.py").write_text(TESTS)
 
@@ -33,10 +33,10 @@ def run_pytest(tmp_path):
 
 def test_summary_lists_tiers_that_did_not_run(run_pytest):
     process = run_pytest()
-    unit, kernel, lab, _, total = process.stdout.splitlines()[-5:]
-    assert (process.returncode, kernel) == (0, "kernel: not selected")
+    unit, _, _, ci, wide, _, total = process.stdout.splitlines()[-7:]
+    assert (process.returncode, ci) == (0, "ci: not selected; scripts/test --ci runs it")
     assert unit.startswith("unit: 3 run")
-    assert lab.startswith("lab: 3 NOT RUN, because this machine lacks ")
+    assert wide.startswith("wide: 3 NOT RUN, because this machine lacks ")
     assert total.startswith("3 passed, 3 skipped")
 
 

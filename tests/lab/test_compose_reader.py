@@ -1,0 +1,135 @@
+"""Overweave's own reader agrees with the real Compose, which the lab's host image has."""
+
+import json
+import os
+import subprocess
+
+import pytest
+from tests.lab.marks import CURRENT
+from tests.lab.projects import PLUGIN
+from tests.unit.inventory.test_compose import CASES, MAIN, OVERRIDE, TIED, write_files
+
+from overweave.agent.model.placement import make_empty_record
+from overweave.inventory.compose.read import read_project
+from overweave.lab.image import ensure_engine_image
+from overweave.projects.read import read_bundle
+from overweave.projects.shipment import choose_folder, pack_services
+
+pytestmark = pytest.mark.lab
+
+SHIPPED = {
+    MAIN: """\
+include: [parts/cache.yml]
+services:
+  db:
+    image: "postgres:${MAJOR:-16}"
+    environment: {PASSWORD: "${PASSWORD:?}", URL: "db/${SCHEMA}", FROM_FILE: }
+    volumes: ["data:/data", "named:/named:ro", /anonymous, "./conf:/conf:ro", "/srv/db:/srv"]
+    secrets: [key]
+  app:
+    extends: {file: parts/base.yml, service: base}
+    build: app
+    env_file: [conf/app.env, {path: missing.env, required: false}]
+    depends_on: {db: {condition: service_healthy, restart: true}, cache: {condition: service_started}}
+    configs: [{source: site, target: /site}]
+  tool: {image: x, profiles: [tools], volumes: ["./unused:/unused"]}
+volumes: {data: , named: {name: "other-${MAJOR}"}}
+secrets: {key: {file: key.txt}}
+configs: {site: {file: conf/site}}
+""",
+    OVERRIDE: "services: {db: {volumes: ['../above:/conf']}, app: {scale: 2, platform: linux/amd64}}",
+    ".env": "MAJOR=17\nPASSWORD='a $b'\nSCHEMA=\"v${MAJOR}\"\nFROM_FILE=yes\n",
+    "parts/base.yml": "services: {base: {volumes: [{type: bind, source: ./www, target: /www}]}}",
+    "parts/cache.yml": "services: {cache: {image: redis, volumes: ['./redis.conf:/r.conf:ro']}}",
+    "conf/app.env": "COPY=$SCHEMA\n",
+    **dict.fromkeys(
+        ("key.txt", "conf/site", "app/Dockerfile", "parts/www/a", "parts/redis.conf", "../above/a"), "x"
+    ),
+}
+PROJECTS = (SHIPPED, {MAIN: TIED}, *(files for files, _ in CASES.values()))
+
+
+def ask_compose(program, folder):
+    """Return the project as Compose resolves it in a folder."""
+    output = subprocess.check_output((program, "config", "--format=json"), cwd=folder, env={})
+    return json.loads(output)
+
+
+def describe_by_compose(project, name, folder):
+    """Return what `up` needs to know of a service, from Compose's answer."""
+    service = project["services"][name]
+    # Compose also restarts a service after one that it links to, and `up` does not.
+    linked = {link.partition(":")[0] for link in service.get("links", ())}
+
+    def make_key(mount):
+        if mount["type"] == "volume":
+            return f"volume:{project['volumes'][mount['source']]['name']}" if "source" in mount else ""
+        is_shipped = mount["source"].startswith(str(folder.parent))
+        return f"path:{os.path.relpath(mount['source'], folder) if is_shipped else mount['source']}"
+
+    return {
+        "image": service.get("image", f"{project['name']}-{name}"),
+        "platform": service.get("platform", ""),
+        "has_build": "build" in service,
+        "replicas": service.get("scale", 1),
+        "dependencies": {
+            other: (needed["condition"], needed.get("restart", False) and other not in linked)
+            for other, needed in service.get("depends_on", {}).items()
+        },
+        "mounts": {mount["target"]: make_key(mount) for mount in service.get("volumes", ())},
+        "attached": {
+            os.path.relpath(project[section][entry["source"]]["file"], folder)
+            for section in ("secrets", "configs")
+            for entry in service.get(section, ())
+        },
+    }
+
+
+def describe_by_reader(service):
+    return {
+        **{key: getattr(service, key) for key in ("image", "platform", "has_build", "replicas")},
+        "dependencies": {name: (d.condition, d.restart) for name, d in service.dependencies.items()},
+        "mounts": {target: mount.key for target, mount in service.mounts.items()},
+        "attached": set(service.attached),
+    }
+
+
+def unpack_shipment(bundle, name, root):
+    """Write the files that a host with only this service gets below ``root``, and return its folder."""
+    shipment = pack_services(bundle, [name], make_empty_record() | {"folder": choose_folder(bundle)}, ())
+    for path, file in shipment.files.items():
+        if file.signature != "folder":
+            (target := root / path.lstrip("/")).parent.mkdir(parents=True, exist_ok=True)
+            target.write_bytes(b"".join(file.read_chunks()))
+    return root / shipment.folder.lstrip("/")
+
+
+def assert_host_resolves_the_same(program, bundle, name, whole, root):
+    """Compose finds the same values in what a host gets, and each mounted file has come along."""
+    folder = unpack_shipment(bundle, name, root)
+    ((found, shipped),) = ask_compose(program, folder)["services"].items()
+    assert (found, shipped.get("environment")) == (name, whole.get("environment"))
+    for there, here in zip(shipped.get("volumes", ()), whole.get("volumes", ()), strict=True):
+        if here["type"] == "bind":
+            assert os.path.exists(there["source"]) == os.path.exists(here["source"]), here
+
+
+def test_own_reader_agrees_with_compose(tmp_path, monkeypatch):
+    program = ensure_engine_image(CURRENT, print).rootfs / PLUGIN.lstrip("/")
+    (tmp_path / "docker").write_text(f'#!/bin/sh\nshift; {program} "$@" && : > resolved\n')
+    (tmp_path / "docker").chmod(0o755)
+    for number, files in enumerate(PROJECTS):
+        source = write_files(tmp_path / str(number), files)
+        folder = source.file.parent
+        monkeypatch.setenv("PATH", str(tmp_path))
+        by_compose = read_project(source, ["host1"])
+        assert (folder / "resolved").exists(), files
+        monkeypatch.setenv("PATH", "/nonexistent")
+        assert read_project(source, ["host1"]) == by_compose, files
+
+        bundle, project = read_bundle(source, by_compose), ask_compose(program, folder)
+        assert {name: describe_by_reader(service) for name, service in bundle.services.items()} == {
+            name: describe_by_compose(project, name, folder) for name in project["services"]
+        }, files
+        for name, whole in project["services"].items() if files is SHIPPED else ():
+            assert_host_resolves_the_same(program, bundle, name, whole, tmp_path / f"host of {name}")
