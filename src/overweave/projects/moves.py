@@ -120,6 +120,9 @@ def plan_data(
             if mark == ARRIVED and sources and host not in sources:
                 plan.superseded.append((host, key))
                 mark = PARTIAL
+            has_data = state.data.get(key, DataState()).has_data
+            if host in wanted and not is_target and mark == PARTIAL and has_data and not (leaves or leaving):
+                refusals.append(Refused(f"{subject} may be an unfinished copy", host=host, hint=LEAVE_HINT))
             if (
                 host in wanted
                 and not is_target

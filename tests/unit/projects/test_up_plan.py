@@ -82,7 +82,6 @@ def test_newest_placement_counts_under_any_names_and_its_hosts_must_be_present(s
         (LEFT, OWN, False, False),
         ("", OWN, False, False),
         (LEFT, LEFT, False, True),
-        (None, PARTIAL, False, True),
     ],
 )
 def test_service_starts_only_on_the_valid_copy_of_its_data(shop, source, target, moves, clears):
@@ -95,6 +94,12 @@ def test_service_starts_only_on_the_valid_copy_of_its_data(shop, source, target,
     if moves:
         with pytest.raises(Refused, match="would stay behind on a"):
             plan_data(shop, states, places, moves=False, leaves=False)
+
+
+def test_mark_of_an_unfinished_move_does_not_empty_the_place(shop):
+    states = {"a": make_host(), "b": make_host(mark=PARTIAL)}
+    with pytest.raises(Refused, match="unfinished copy"):
+        plan_data(shop, states, dict.fromkeys(shop.services, "b"), moves=False, leaves=False)
 
 
 @pytest.mark.parametrize("target", ["", OWN])

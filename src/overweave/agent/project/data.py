@@ -161,18 +161,14 @@ def send_data(project: HostProject, key: str) -> object:
 
 
 def clear_place(project: HostProject, key: str) -> None:
-    """Empty the place of some data. An earlier complete copy is set aside, and an unfinished one deleted."""
+    """Empty the place of some data. What lies there is set aside, whatever an earlier run has recorded."""
     (path, _), state = locate_data(project, key), project.record["data"].get(key)
     if os.path.exists(path):
         _require_unused(project, key, path, writers=False)
-        if state not in (PARTIAL, ARRIVED) and has_own_data(path, project.manifest):
-            if state != LEFT or is_host_path(key):
-                raise Failure(f"{path} has data already")
-            send_frame(NOTE, f"the outdated copy is kept as {set_aside(path)}")
-        elif os.path.isdir(path):
-            run_program(f"{path} can't be emptied", "find", path, "-xdev", "-mindepth", "1", "-delete")
-        else:
-            os.unlink(path)
+        if has_own_data(path, project.manifest) and (not state or (state == LEFT and is_host_path(key))):
+            raise Failure(f"{path} has data already")
+        if not os.path.isdir(path) or os.listdir(path):
+            send_frame(NOTE, f"what was there is kept as {set_aside(path)}")
     if path and not key.startswith("path:"):
         os.makedirs(path, exist_ok=True)
     project.manifest = {
