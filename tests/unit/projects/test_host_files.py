@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from overweave.agent.model.shipping import CONTROL, DATABASE, FOLDER, WRITABLE, WRITE
-from overweave.agent.project import files
+from overweave.agent.model.shipping import CONTROL, DATABASE, FOLDER, READ_ONLY, REPLACE, WRITABLE, WRITE
+from overweave.agent.project.file_actions import choose_actions
 from overweave.agent.project.frames import DATA, END, encode_frame
 
 APPLY_ACTIONS = """\
@@ -28,15 +28,19 @@ def ship(tmp_path):
     then."""
     manifest, top = {}, tmp_path / "www"
 
-    def ship_texts(texts, kind=WRITABLE, meanwhile=lambda: None):
+    def ship_texts(texts, kind=WRITABLE, meanwhile=lambda: None, **named):
         contents = {str(top / name): text and text.encode() for name, text in ({"": None} | texts).items()}
         wanted = {
             path: [hashlib.sha256(data).hexdigest() if data else FOLDER, 0o755, os.getuid(), os.getgid()]
             for path, data in contents.items()
         }
         scopes = dict.fromkeys(wanted if kind == CONTROL else [str(top)], kind)
-        actions = files.choose_actions(manifest, wanted, scopes)
-        sent = filter(None, (contents[path] for path, action in actions.items() if action == WRITE))
+        actions = choose_actions(
+            manifest, wanted, scopes, **{key: [str(top / name)] for key, name in named.items()}
+        )
+        sent = filter(
+            None, (contents[path] for path, action in actions.items() if action in (WRITE, REPLACE))
+        )
         stream = b"".join(encode_frame(DATA, data) + encode_frame(END) for data in sent)
         meanwhile()
         command = (sys.executable, "-c", APPLY_ACTIONS, json.dumps([manifest, wanted, scopes, actions]))
@@ -45,7 +49,18 @@ def ship(tmp_path):
         manifest.update(json.loads(output.splitlines()[-1]))
         return {path.name.partition("-")[0]: path.read_text() for path in top.iterdir() if path.is_file()}
 
+    ship_texts.manifest = manifest
     return ship_texts
+
+
+def read_kept(folder):
+    return {path.name: path.read_text() for path in folder.glob("www.before-*/**/*") if path.is_file()}
+
+
+def write_texts(folder, texts):
+    (folder / "www").mkdir(exist_ok=True)
+    for name, text in texts.items():
+        (folder / "www" / name).write_text(text)
 
 
 def test_files_that_a_container_wrote_stay(ship, tmp_path):
@@ -80,3 +95,33 @@ def test_edited_compose_file_is_set_aside(ship, tmp_path):
     ship({"a": "ours"}, CONTROL)
     (tmp_path / "www/a").write_text("edited")
     assert ship({"a": "ours"}, CONTROL) == {"a": "ours", "a.before": "edited"}
+
+
+@pytest.mark.parametrize("is_earlier_release", [False, True])
+def test_file_that_only_equalled_ours_is_never_destroyed(ship, tmp_path, is_earlier_release):
+    texts = {"photo": "cat", "app.sqlite": "rows", "blob": "a\0b", "main.py": "old"}
+    write_texts(tmp_path, texts)
+    ship(texts)
+    for entry in ship.manifest.values() if is_earlier_release else ():
+        del entry[2:]
+    assert ship({"app.sqlite": "test", "blob": "test", "main.py": "new"}) == texts | {"main.py": "new"}
+    assert read_kept(tmp_path) == {"main.py": "old"}
+
+
+def test_named_file_of_the_host_is_replaced_and_kept(ship, tmp_path):
+    write_texts(tmp_path, {"a": "theirs", "b": "theirs"})
+    assert ship({"a": "ours", "b": "ours"}, replaced="a") == {"a": "ours", "b": "theirs"}
+    assert read_kept(tmp_path) == {"a": "theirs"}
+
+
+def test_read_only_mount_loses_our_files_and_sets_others_aside(ship, tmp_path):
+    write_texts(tmp_path, {"a": "by hand"})
+    ship({"a": "by hand", "b": "ours"}, READ_ONLY)
+    assert (ship({}, READ_ONLY), read_kept(tmp_path)) == ({}, {"a": "by hand"})
+
+
+def test_file_becomes_a_folder_and_a_file_again_in_one_run_each(ship, tmp_path):
+    ship({"a": "file"}, READ_ONLY)
+    ship({"a": None, "a/b": "inner"}, READ_ONLY)
+    assert (tmp_path / "www/a/b").read_text() == "inner"
+    assert (ship({"a": "file"}, READ_ONLY), read_kept(tmp_path)) == ({"a": "file"}, {})

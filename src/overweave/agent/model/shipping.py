@@ -16,6 +16,9 @@ CONTROL, READ_ONLY, WRITABLE, DATABASE, ABSENT = "control", "read-only", "writab
 """The kinds of scopes. A DATABASE is left alone once a container has written in it, and an ABSENT one
 always."""
 WRITE, DELETE, KEEP, RECORD = "write", "delete", "keep", "record"
+REPLACE, SET_ASIDE = "replace", "set aside"
+"""Like WRITE and DELETE, but the host's file is kept beside its scope."""
+DATA_SUFFIXES = (".db", ".sqlite", ".sqlite3", ".log", ".sock")
 
 
 def list_scopes(path: str, scopes: Container[str]) -> list[str]:
@@ -28,7 +31,7 @@ def find_affected(
     actions: Mapping[str, str], scopes: dict[str, str], users: dict[str, list[str]]
 ) -> set[str]:
     """Return the services that see a changed file. Compose's own files count only if mounted by name."""
-    changed = (path for path, action in actions.items() if action in (WRITE, DELETE))
+    changed = (path for path, action in actions.items() if action in (WRITE, DELETE, REPLACE, SET_ASIDE))
     seen = {
         scope
         for path in changed

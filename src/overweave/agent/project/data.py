@@ -21,8 +21,8 @@ from overweave.agent.model.placement import (
     make_volume_name,
 )
 
-from .files import has_own_data, set_aside, walk_paths
 from .frames import CHUNK_BYTES, NEED, NOTE, Failure, read_frame, send_frame
+from .origins import has_own_data, set_aside, walk_paths
 from .project import HostProject, receive_input, run_program, send_output, start_program
 from .state import LABEL, get_label, get_name
 
@@ -88,7 +88,7 @@ def inspect_data(project: HostProject, key: str, known: set[str]) -> tuple[bool,
     ]
     is_shipped = key.startswith("path:") and not is_host_path(key)
     has_data = (
-        has_own_data(locate_mount(project.record, key[5:]), project.manifest, known)
+        has_own_data(locate_mount(project.record, key[5:]), project.manifest)
         if is_shipped
         else has_own_data(path, {})
     )

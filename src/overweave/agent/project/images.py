@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.placement import SCRATCH_FOLDER
 
-from .files import apply_actions, choose_actions
+from .file_actions import choose_actions
+from .files import apply_actions
 from .frames import Failure
 from .project import HostProject, get_login_home, receive_input, run_program, run_with_progress, send_output
 

@@ -9,6 +9,8 @@ from collections.abc import Container, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
 
+from overweave.agent.model.shipping import DATA_SUFFIXES
+
 from .normalize import index_settings, is_true
 
 SYSTEM_PATH = re.compile(
@@ -17,7 +19,6 @@ SYSTEM_PATH = re.compile(
 )
 """What every host has, and no service uses to hand data to another."""
 NETWORK_TYPES = ("nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs")
-DATA_SUFFIXES = (".db", ".sqlite", ".sqlite3", ".log", ".sock")
 
 
 def get_volume_name(model: Mapping[str, Any], key: str) -> str:

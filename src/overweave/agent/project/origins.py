@@ -1,0 +1,110 @@
+"""Says whether `up` has written a file on this host, and keeps what it has not.
+
+An entry of the manifest is [signature, mode, stamp]. The stamp is the file's time of change as `up` left it,
+or 0 if `up` only found the file equal to the user's. Earlier releases wrote no stamp in either case.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import os
+import stat
+import time
+from typing import TYPE_CHECKING, Any
+
+from overweave.agent.model.placement import ROOT, is_within
+from overweave.agent.model.shipping import DATA_SUFFIXES, DATABASE, FOLDER, LINK, SPECIAL, WRITABLE
+
+from .frames import CHUNK_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+WRITTEN, CODE, THEIRS = "written", "code", "theirs"
+"""The origins of a file. CODE has not changed since it was equal to the user's file, and looks like no data.
+That proves nothing, so it may be updated only if it is kept."""
+
+
+def read_signature(path: str) -> str:
+    """Return what is at a path; "" for nothing."""
+    try:
+        mode = os.lstat(path).st_mode
+    except FileNotFoundError:
+        return ""
+    if stat.S_ISDIR(mode):
+        return FOLDER
+    if stat.S_ISLNK(mode):
+        return LINK + os.readlink(path)
+    if not stat.S_ISREG(mode):
+        return SPECIAL
+    digest = hashlib.sha256()
+    with open(os.open(path, os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+        while chunk := file.read(CHUNK_BYTES):
+            digest.update(chunk)
+    return digest.hexdigest()
+
+
+def find_origin(name: str, path: str, found: str, entry: list[Any], kind: str) -> str:
+    """Return the origin of the file at ``path``, which ``name`` opens, in a scope of this kind."""
+    if found != entry[0]:
+        return THEIRS
+    if entry[2:] == [os.lstat(name).st_mtime_ns]:
+        return WRITTEN
+    if kind not in (WRITABLE, DATABASE) or found.startswith((FOLDER, LINK)):
+        return CODE
+    with open(os.open(name, os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+        head = file.read(1024)
+    if path.endswith(DATA_SUFFIXES) or head.startswith(b"SQLite format"):
+        return THEIRS
+    if is_of_earlier_release(entry) and is_within(path, ROOT):
+        return CODE
+    return THEIRS if kind == DATABASE or b"\0" in head else CODE
+
+
+def is_of_earlier_release(entry: list[Any]) -> bool:
+    return len(entry) == 2
+
+
+def walk_paths(top: str) -> Iterator[str]:
+    """Yield a path and all below it, in a fixed order."""
+    yield top
+    for folder, folders, files in os.walk(top):
+        folders.sort()
+        yield from (f"{folder}/{name}" for name in sorted(folders + files))
+
+
+def has_files(top: str) -> bool:
+    return any(map(os.path.isfile, walk_paths(top)))
+
+
+def has_own_data(
+    top: str, manifest: Mapping[str, Any], kind: str = WRITABLE, local: Mapping[str, str] | None = None
+) -> bool:
+    """Return whether a path holds a file that `up` would not give another host.
+
+    ``local`` has the signatures of the user's files by their paths here, if they are known.
+    """
+    for path in filter(os.path.isfile, walk_paths(top)):
+        entry, wanted = manifest.get(path), (local or {}).get(path)
+        is_left_over = local is not None and wanted is None and kind in (WRITABLE, DATABASE)
+        if is_left_over or not (entry or wanted):
+            return True
+        found = read_signature(path)
+        if not entry or found != entry[0]:
+            entry = [wanted, 0, 0]
+        if find_origin(path, path, found, entry, kind) == THEIRS:
+            return True
+    return False
+
+
+def choose_aside_name(path: str) -> str:
+    """Return a free name beside a path, for what is set aside from it."""
+    names = (f"{path}.before-{time.strftime('%Y%m%d-%H%M%S')}-{number}" for number in itertools.count(1))
+    return next(name for name in names if not os.path.lexists(name))
+
+
+def set_aside(path: str) -> str:
+    """Rename a path, and return its new name."""
+    os.rename(path, aside := choose_aside_name(path))
+    return aside
