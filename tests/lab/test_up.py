@@ -180,7 +180,7 @@ def test_project_starts_in_order_and_updates_only_what_changed(hosts_and_backend
     (shop.folder / "www/old").unlink()
     with shop.expect_restarts("api@1", "web@1"):
         assert "keeps what was written there" in shop.up(**SHELL).ok().out
-    assert shop.on(1, "cd www; echo *; cat *") == "index.html seed upload\ntwowritten\n"
+    assert shop.on(1, "cd www; echo *; cat *") == "index.html old seed upload\ntwowritten\n"
 
     shop.fab("down", "--yes").ok()
     assert (shop.list_containers(), shop.on(3, "docker volume ls -q")) == ({}, "shop_data\n")

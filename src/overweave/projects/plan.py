@@ -9,6 +9,7 @@ from overweave.agent.model.placement import OWN, PARTIAL, Placement
 from overweave.agent.model.shipping import (
     CONTROL,
     KEEP,
+    LEFT_OVER,
     RECORD,
     find_affected,
 )
@@ -447,6 +448,8 @@ class ProjectPlanner:
                 self._notes.append(
                     f"{host} keeps what was written there, and does not get your {abbreviate_names(kept)}"
                 )
+            if left_over := [path for path, action in actions.items() if action == LEFT_OVER]:
+                self._notes.append(f"{host} keeps {abbreviate_names(left_over)}, which you no longer have")
             if RECORD in actions.values():
                 yield from self._copy_mounted_files(
                     host, [name for name in self._local[host] if (name, host) not in starts]

@@ -68,7 +68,7 @@ def test_files_that_a_container_wrote_stay(ship, tmp_path):
     for name in "bdf":
         (tmp_path / "www" / name).write_text("theirs")
     result = ship(dict.fromkeys("abef", "new"), meanwhile=lambda: (tmp_path / "www/e").write_text("theirs"))
-    assert result == {"a": "new"} | dict.fromkeys("bdef", "theirs")
+    assert result == {"a": "new", "c": "old"} | dict.fromkeys("bdef", "theirs")
 
 
 def test_data_folder_is_left_alone_once_a_container_has_written_in_it(ship, tmp_path):
@@ -125,3 +125,9 @@ def test_file_becomes_a_folder_and_a_file_again_in_one_run_each(ship, tmp_path):
     ship({"a": None, "a/b": "inner"}, READ_ONLY)
     assert (tmp_path / "www/a/b").read_text() == "inner"
     assert (ship({"a": "file"}, READ_ONLY), read_kept(tmp_path)) == ({"a": "file"}, {})
+
+
+def test_writable_mount_loses_only_the_files_that_are_named_and_keeps_them(ship, tmp_path):
+    ship({"a": "photo", "b": "photo"})
+    assert ship({}) == {"a": "photo", "b": "photo"}
+    assert (ship({}, deleted="a"), read_kept(tmp_path)) == ({"b": "photo"}, {"a": "photo"})

@@ -60,6 +60,7 @@ class ProjectRecord(TypedDict):
     - ``pins``: the mounted paths that are not below ``folder``, as in an adopted project.
     - ``data``: the state of each volume and folder, by ``volume:NAME``, ``path:PATH`` or
       ``anonymous:SERVICE:TARGET``.
+    - ``writable``: the shipped paths that were ever mounted writable.
     - ``outdated``: the services whose files have changed since they started.
     - ``built``: by image, a digest of its sources and its ID.
     """
@@ -70,6 +71,7 @@ class ProjectRecord(TypedDict):
     folder: str
     pins: dict[str, str]
     data: dict[str, str]
+    writable: list[str]
     started: dict[str, Started]
     outdated: list[str]
     built: dict[str, list[str]]
@@ -108,6 +110,7 @@ def make_empty_record() -> ProjectRecord:
         folder="",
         pins={},
         data={},
+        writable=[],
         started={},
         outdated=[],
         built={},

@@ -18,6 +18,8 @@ always."""
 WRITE, DELETE, KEEP, RECORD = "write", "delete", "keep", "record"
 REPLACE, SET_ASIDE = "replace", "set aside"
 """Like WRITE and DELETE, but the host's file is kept beside its scope."""
+LEFT_OVER = "left over"
+"""The user no longer has the file, and it stays, because it is in a writable mount."""
 DATA_SUFFIXES = (".db", ".sqlite", ".sqlite3", ".log", ".sock")
 
 
@@ -25,6 +27,11 @@ def list_scopes(path: str, scopes: Container[str]) -> list[str]:
     """Return the scopes that contain a path, the outermost first."""
     parts = path.split("/")
     return [scope for count in range(2, len(parts) + 1) if (scope := "/".join(parts[:count])) in scopes]
+
+
+def list_writable(scopes: Mapping[str, str]) -> list[str]:
+    """Return the scopes in which a container may write, as far as the user's files tell."""
+    return [path for path, kind in scopes.items() if kind in (WRITABLE, DATABASE, ABSENT)]
 
 
 def find_affected(

@@ -17,6 +17,7 @@ from overweave.agent.model.shipping import (
     DELETE,
     FOLDER,
     KEEP,
+    LEFT_OVER,
     READ_ONLY,
     RECORD,
     REPLACE,
@@ -24,12 +25,13 @@ from overweave.agent.model.shipping import (
     SPECIAL,
     WRITE,
     list_scopes,
+    list_writable,
 )
 
 from .origins import CODE, THEIRS, WRITTEN, find_origin, has_own_data, is_of_earlier_release, read_signature
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Collection, Iterator, Sequence
 
 
 class File(NamedTuple):
@@ -75,12 +77,16 @@ def choose_actions(
     manifest: dict[str, Any],
     files: dict[str, Any],
     scopes: dict[str, str],
+    writable: Collection[str] = (),
     replaced: Sequence[str] = (),
+    deleted: Sequence[str] = (),
 ) -> dict[str, str]:
     """Return what to do for each path in the scopes that differs from the wanted files.
 
-    The user has named the paths in ``replaced``.
+    The paths in ``writable`` were mounted so in earlier runs. The user has named those in ``replaced`` and
+    ``deleted``.
     """
+    writable = {*writable, *list_writable(scopes)}
     frozen = {
         path
         for path, kind in scopes.items()
@@ -91,16 +97,16 @@ def choose_actions(
         if not (around := list_scopes(path, scopes)):
             continue
         kind, entry, wanted = scopes[around[-1]], manifest.get(path, [""]), files.get(path, [""])[:2]
-        is_named = any(is_within(path, top) for top in replaced)
-        if around[-1] in frozen and not is_named:
-            actions[path] = KEEP if wanted[0] not in ("", FOLDER) and wanted != entry[:2] else ""
+        is_named = any(is_within(path, top) for top in (replaced if wanted[0] else deleted))
+        if around[-1] in frozen and wanted[0] and not is_named:
+            actions[path] = KEEP if wanted[0] != FOLDER and wanted != entry[:2] else ""
             continue
         if wanted[0] and actions.get(os.path.dirname(path)) in (WRITE, REPLACE):
             actions[path] = WRITE  # Its folder is new.
             continue
         file = File(kind, wanted, entry[:2], *examine_file(around[0], path, entry, kind))
         if not wanted[0]:
-            actions[path] = _choose_for_unwanted_file(file)
+            actions[path] = _choose_for_unwanted_file(file, is_named, bool(list_scopes(path, writable)))
         elif not file.found:
             actions[path] = _choose_for_missing_file(file, is_named or not os.path.lexists(around[-1]))
         elif file.found == FOLDER != wanted[0] and not os.listdir(path):
@@ -110,12 +116,14 @@ def choose_actions(
     return {path: action for path, action in actions.items() if action}
 
 
-def _choose_for_unwanted_file(file: File) -> str:
+def _choose_for_unwanted_file(file: File, is_named: bool, is_in_writable_mount: bool) -> str:
     if file.found != file.recorded[0]:
         return RECORD
-    if file.origin == WRITTEN or file.found == FOLDER:
+    if is_in_writable_mount and not is_named:
+        return "" if file.found == FOLDER else LEFT_OVER
+    if file.found == FOLDER or (file.origin == WRITTEN and not is_in_writable_mount):
         return DELETE
-    return SET_ASIDE if file.kind in (CONTROL, READ_ONLY) else RECORD
+    return SET_ASIDE
 
 
 def _choose_for_missing_file(file: File, is_asked_for: bool) -> str:

@@ -21,6 +21,7 @@ from overweave.agent.model.shipping import (
     WRITE,
     find_affected,
     list_scopes,
+    list_writable,
 )
 
 from .file_actions import choose_actions, enter_parent, examine_file
@@ -141,7 +142,8 @@ def _list_mounted_paths(project: HostProject) -> set[str]:
 
 
 def _list_unused(project: HostProject, needed: Iterable[str]) -> list[str]:
-    """Return the shipped files that are neither needed, nor in an adopted folder, nor beside data."""
+    """Return the shipped files that are neither in a ``needed`` path, nor in an adopted folder, nor beside
+    data."""
     kept, mounted = {*needed, *project.record["pins"].values()}, _list_mounted_paths(project)
     kept.update([path for path in mounted - kept if has_own_data(path, project.manifest)])
     return [
@@ -158,10 +160,14 @@ def _list_mounted(project: HostProject) -> list[str]:
     ]
 
 
-def compare_files(project: HostProject, files: dict[str, Any], scopes: dict[str, str]) -> object:
+def compare_files(
+    project: HostProject, files: dict[str, Any], scopes: dict[str, str], **named: list[str]
+) -> object:
     """Return the fields of the tool's `FileChanges`."""
-    unused, removable = (_list_unused(project, [*scopes, *more]) for more in ((), _list_mounted(project)))
-    return choose_actions(project.manifest, files, scopes), len(unused), len(removable)
+    writable = project.record["writable"]
+    unused = _list_unused(project, [*scopes, *writable])
+    removable = _list_unused(project, [*scopes, *writable, *_list_mounted(project)])
+    return choose_actions(project.manifest, files, scopes, writable, **named), len(unused), len(removable)
 
 
 def copy_files(
@@ -170,11 +176,13 @@ def copy_files(
     scopes: dict[str, str],
     only: list[str],
     users: dict[str, list[str]],
+    **named: list[str],
 ) -> None:
     """Update the files of the scopes in ``only``. ``users`` has the services that mount each scope."""
+    project.record["writable"] = writable = sorted({*project.record["writable"], *list_writable(scopes)})
     actions = {
         path: action
-        for path, action in choose_actions(project.manifest, files, scopes).items()
+        for path, action in choose_actions(project.manifest, files, scopes, writable, **named).items()
         if (
             path in only
             if scopes.get(path) == CONTROL
@@ -191,9 +199,10 @@ def copy_files(
         project.save_manifest()
 
 
-def delete_unused_files(project: HostProject, needed: list[str]) -> None:
+def delete_unused_files(project: HostProject, needed: list[str], in_writable_mounts: bool = False) -> None:
     """Delete the shipped files outside the ``needed`` paths, such as the secrets of a service that has
     left."""
+    needed = needed if in_writable_mounts else [*needed, *project.record["writable"]]
     top = f"{ROOT}/{project.name}"
     for path in sorted(_list_unused(project, [*needed, *_list_mounted(project)]), reverse=True):
         if is_within(path, top):

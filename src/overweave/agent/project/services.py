@@ -142,7 +142,7 @@ def remove_volumes(project: HostProject) -> None:
     volumes = project.engine.get("/volumes")["Volumes"] or ()
     if names := [v["Name"] for v in volumes if get_label(v, "project") == project.name or v["Name"] in moved]:
         run_program("the volumes can't be removed", "docker", "volume", "rm", *names)
-    delete_unused_files(project, [])
+    delete_unused_files(project, [], in_writable_mounts=True)
     data = project.record["data"]
     project.record["data"] = kept = {key: data[key] for key in data if inspect_data(project, key, set())[1]}
     project.save_record()
