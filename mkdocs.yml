@@ -18,6 +18,7 @@ nav:
   - start.md
   - Run:
       - up.md
+      - data.md
       - compose.md
       - proxy.md
       - containers.md

@@ -165,6 +165,7 @@ compose:
     place: {db: web3, api: [web1, web2]}  # The hosts of services. Any other service stays where it runs.
     fleet_socket: [proxy]     # These services get the fleet socket in place of Docker's: docs/proxy.md. Without the
                               # key, those that have it keep it.
+    separate_data: [cache]    # These services may start empty, and have separate data on each host: docs/data.md.
 
 # The `networks` key lists additional Docker networks, which `overweave apply-networks` creates and
 # removes: docs/networks.md.

@@ -96,7 +96,7 @@ def describe_by_reader(service):
 
 def unpack_shipment(bundle, name, root):
     """Write the files that a host with only this service gets below ``root``, and return its folder."""
-    shipment = pack_services(bundle, [name], make_empty_record() | {"folder": choose_folder(bundle)}, ())
+    shipment = pack_services(bundle, [name], make_empty_record() | {"folder": choose_folder(bundle)}, {})
     for path, file in shipment.files.items():
         if file.signature != "folder":
             (target := root / path.lstrip("/")).parent.mkdir(parents=True, exist_ok=True)

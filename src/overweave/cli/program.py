@@ -165,7 +165,7 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
             super().parse_tasks()
 
     def _translate_compose_words(self, words: list[str], tasks: set[str], plain: set[str]) -> list[str]:
-        """Let `up`, `ps`, `logs`, `exec` and `down` take their arguments as Compose does."""
+        """Let `up`, `ps`, `logs`, `exec`, `data` and `down` take their arguments as Compose does."""
         index = next((index for index, word in enumerate(words) if word in tasks), None)
         if index is None or words[index] in plain or words[index] not in habits.COMPOSE_FLAGS:
             return words

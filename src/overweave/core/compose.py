@@ -27,6 +27,8 @@ class ComposeSource:
     place: tuple[tuple[str, tuple[str, ...]], ...] = ()
     """Services, each with its hosts."""
     fleet_socket: tuple[str, ...] | None = None
+    separate_data: tuple[str, ...] = ()
+    """The services of which each host may have its own data, or none."""
 
     @classmethod
     def parse(cls, text: str) -> ComposeSource:

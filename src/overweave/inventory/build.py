@@ -100,6 +100,7 @@ def _build_compose_source(project: GivenProject, folder: Path) -> ComposeSource:
         tuple(project.profiles),
         tuple((name, tuple(hosts)) for name, hosts in project.place.items()),
         None if project.fleet_socket is None else tuple(project.fleet_socket),
+        tuple(project.separate_data),
     )
 
 

@@ -304,6 +304,7 @@ class GivenProject(Model):
     env_files: list[Text] = []
     profiles: list[Name] = []
     fleet_socket: list[Name] | None = None
+    separate_data: list[Name] = []
     place: dict[
         Name,
         Annotated[

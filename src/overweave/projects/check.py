@@ -6,7 +6,13 @@ from collections.abc import Collection
 from dataclasses import replace
 from shlex import quote
 
-from overweave.agent.model.placement import MISPLACED, NOT_RUNNING, STATE_FOLDER, find_misplacements
+from overweave.agent.model.placement import (
+    MISPLACED,
+    NOT_RUNNING,
+    STATE_FOLDER,
+    Placement,
+    find_misplacements,
+)
 from overweave.core.command import query
 from overweave.core.findings import Finding, error
 from overweave.core.printable import to_safe_line
@@ -39,8 +45,7 @@ def check_placements(session: Session, names: Collection[str] = ()) -> list[Find
                 fix = (
                     f"`docker rm -f {strays}` there, which keeps its volumes"
                     if check == MISPLACED
-                    else "`overweave up` starts it; "
-                    f"`overweave logs -p {quote(name)} {quote(service)}` has its log"
+                    else _advise_start(name, service, placement)
                 )
                 findings.append(_make_error(check, name, service, problem, fix, host))
         expected = {} if placement["is_down"] else placement["services"]
@@ -58,11 +63,24 @@ def check_placements(session: Session, names: Collection[str] = ()) -> list[Find
                         name,
                         service,
                         problem,
-                        f"`overweave up --place {quote(service)}=HOST --leave-data` starts it afresh",
+                        f"`overweave up --place {quote(service)}=HOST --start-empty {quote(service)}` "
+                        f"starts it afresh",
                         "",
                     )
                 )
     return findings
+
+
+def _advise_start(project: str, service: str, placement: Placement) -> str:
+    for place in placement["data"].values():
+        is_moving = place["next"] and place["hosts"] and not {*place["next"]} & {*place["hosts"]}
+        if is_moving and any(name == service for name, _ in place["mounts"]):
+            return (
+                f"its move is unfinished: `overweave up --move-data {quote(service)}` finishes it, and "
+                f"goes back "
+                f"with `--place {quote(service)}={','.join(place['hosts'])}`"
+            )
+    return f"`overweave up` starts it; `overweave logs -p {quote(project)} {quote(service)}` has its log"
 
 
 def _names_all_members(session: Session) -> bool:

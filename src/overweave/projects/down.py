@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from overweave.core.errors import Refused
 from overweave.remote.steps import Stage
 
 from .facts import States, find_placement
@@ -11,12 +12,30 @@ from .remote import RemoteProject
 from .steps import RecordPlacement, RemoveProjectVolumes, RemoveServices
 
 
+def list_absent_hosts(states: States) -> list[str]:
+    """Return the hosts of a project's services that are not among those of this run."""
+    placed = {host for hosts in find_placement(states)["services"].values() for host in hosts}
+    return sorted(placed - states.keys())
+
+
 def plan_down(name: str, states: States, *, volumes: bool) -> Iterator[Stage]:
     """Yield the stages that remove a project's containers, in the reverse order of their start."""
     project, placement, why = RemoteProject(name), find_placement(states), f"{name} goes down"
     recorded = {host: state.record for host, state in states.items() if state.record["host"]}
-    if not all(record["placement"]["is_down"] for record in recorded.values()):
-        placement |= {"serial": placement["serial"] + 1, "is_down": True}
+    if volumes and (absent := list_absent_hosts(states)):
+        raise Refused(
+            f"{name} is also on {', '.join(absent)}, and --volumes needs all its hosts",
+            hint="name all hosts. If one is gone for good, first place its services elsewhere with "
+            "`overweave up`",
+        )
+    if not all(record["placement"]["is_down"] for record in recorded.values()) or (
+        volumes and placement["data"]
+    ):
+        placement |= {
+            "serial": placement["serial"] + 1,
+            "is_down": True,
+            "data": {} if volumes else placement["data"],
+        }
         yield Stage(
             "placement",
             tuple(

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from overweave.agent.model.placement import Placement, ProjectRecord, ServiceContainer, make_empty_record
+from overweave.agent.model.placement import (
+    DataPlace,
+    Placement,
+    ProjectRecord,
+    ServiceContainer,
+    make_empty_record,
+)
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -17,36 +23,83 @@ from overweave.remote.steps.context import StepContext
 from .remote import RemoteProject
 
 
+class User(NamedTuple):
+    """A container of the project that mounts some data."""
+
+    service: str
+    target: str
+    can_write: bool
+    is_running: bool
+
+
 class DataState(NamedTuple):
-    """A volume or folder on one host. ``obstacle`` says why it can't be copied."""
+    """A volume or folder on one host.
+
+    - ``obstacle``: why it can't be copied.
+    - ``is_named``: an anonymous volume that the override mounts by its name.
+    - ``is_shared``: it is on a network file system.
+    - ``loss``: what has happened to it since a service ran on it, if it is not there any more.
+    - ``seal``, ``checksum``: see `check_seal` of the hosts' program.
+    """
 
     exists: bool = False
     has_data: bool = False
     obstacle: str = ""
+    path: str = ""
+    volume: str = ""
+    is_named: bool = False
+    is_shared: bool = False
+    is_mount_point: bool = False
+    loss: str = ""
+    seal: str = ""
+    checksum: str = ""
+    users: Sequence[User] = ()
+
+    @classmethod
+    def decode(cls, fields: Any) -> DataState:
+        return cls(**fields | {"users": [User(*row) for row in fields["users"]]})
+
+    @property
+    def is_being_written(self) -> bool:
+        return any(user.can_write and user.is_running for user in self.users)
 
 
 @frozen
 class HostState:
-    """One project on one host. Only `up` gathers the fields after ``containers``.
+    """One project on one host. Only `up` gathers the fields after ``data``.
 
     - ``images``: the ID of each image, or "".
+    - ``named_images``: the name by which each service's containers got their image.
     - ``conflicts``: the service, source and target of each writable mount that an adoption would lose.
+    - ``has_new_facts``: ``record`` has more than the host has saved.
     """
 
     record: ProjectRecord = field(default_factory=make_empty_record)
     containers: tuple[ServiceContainer, ...] = ()
     data: Mapping[str, DataState] = field(default_factory=dict)
     images: Mapping[str, str] = field(default_factory=dict)
+    named_images: Mapping[str, str] = field(default_factory=dict)
     conflicts: Iterable[tuple[str, str, str]] = ()
     machine: str = ""
     has_files: bool = False
-    has_new_pins: bool = False
+    has_new_facts: bool = False
+
+    @property
+    def has_record(self) -> bool:
+        return bool(self.record["host"])
+
+    def get_data(self, key: str) -> DataState:
+        return self.data.get(key, DataState())
 
     def list_containers(self, *services: str) -> list[ServiceContainer]:
         return [container for container in self.containers if container.service in services]
 
+    def list_running(self, services: Iterable[str]) -> tuple[str, ...]:
+        """Return the names of the services' running containers."""
+        return tuple(container.name for container in self.list_containers(*services) if container.is_running)
+
     def runs(self, *services: str) -> bool:
-        return any(container.is_running for container in self.list_containers(*services))
+        return bool(self.list_running(services))
 
 
 States = Mapping[str, HostState]
@@ -68,18 +121,20 @@ def survey_host(run: Session | StepContext, host: str) -> dict[str, HostState]:
 def survey_fleet(session: Session) -> tuple[dict[str, States], Mapping[str, OverweaveError]]:
     """Return each project on the hosts that answer, and the errors of the others."""
     outcome = session.each(session.fleet.names, lambda host: survey_host(session, host))
-    names = sorted({name for projects in outcome.values.values() for name in projects})
-    return {
-        name: {host: projects.get(name) or HostState() for host, projects in outcome.values.items()}
-        for name in names
-    }, outcome.errors
+    return group_by_project(outcome.values), outcome.errors
+
+
+def group_by_project(surveys: Mapping[str, Mapping[str, HostState]]) -> dict[str, States]:
+    names = sorted({name for projects in surveys.values() for name in projects})
+    return {name: {host: found.get(name) or HostState() for host, found in surveys.items()} for name in names}
 
 
 def find_placement(states: States) -> Placement:
     """Return the newest placement, with the names that its hosts have in this run."""
     records = {host: state.record for host, state in states.items()}
     newest = max(
-        (record["placement"] for record in records.values()), key=lambda placement: placement["serial"]
+        (record["placement"] for record in records.values()),
+        key=lambda found: (found["serial"], found["written"]),
     )
     names = {
         record["host"]: host
@@ -87,9 +142,15 @@ def find_placement(states: States) -> Placement:
         if record["host"] not in states or record["placement"] == newest
     }
     names |= {host: host for host, record in records.items() if record["host"] == host}
+
+    def rename(hosts: list[str]) -> list[str]:
+        return [names.get(host, host) for host in hosts]
+
+    def rename_place(place: DataPlace) -> DataPlace:
+        hosts, following, outdated = (sorted(rename(place[key])) for key in ("hosts", "next", "outdated"))
+        return place | {"hosts": hosts, "next": following, "outdated": outdated}
+
     return newest | {
-        "services": {
-            service: [names.get(host, host) for host in hosts]
-            for service, hosts in newest["services"].items()
-        }
+        "services": {service: rename(hosts) for service, hosts in newest["services"].items()},
+        "data": {key: rename_place(place) for key, place in newest["data"].items()},
     }

@@ -9,13 +9,20 @@ from overweave.core.model import Images
 from overweave.remote.steps import Stage, Step
 
 from .facts import States
+from .kept_images import KeptImages
 from .model import Bundle
 from .shipment import pack_builds
 from .steps import BuildImages, CopyImage, PullServiceImage, UploadServiceImage
 
 
 def plan_images(
-    bundle: Bundle, states: States, places: Mapping[str, Sequence[str]], sources: Images, *, pull: bool
+    bundle: Bundle,
+    states: States,
+    places: Mapping[str, Sequence[str]],
+    sources: Images,
+    kept: KeptImages,
+    *,
+    pull: bool,
 ) -> tuple[list[Stage], set[tuple[str, str]]]:
     """Return the stages, and each host and image that they may change. An image is built once for each
     processor architecture, and all on one host, since one may be the base of another."""
@@ -23,10 +30,10 @@ def plan_images(
         ((host, bundle.services[name].image), bundle.services[name])
         for name, hosts in places.items()
         for host in hosts
-        if bundle.services[name].image
+        if bundle.services[name].image and (host, name) not in kept.settled
     )
     first: list[Step] = []
-    copies: list[Step] = []
+    copies = list(kept.copies)
     changed, builders, built = set(), dict[str, str](), dict[str, dict[str, None]]()
     for (host, image), services in needs.items():
         state, build = states[host], bundle.builds.get(image)

@@ -51,7 +51,7 @@ class Service:
     """An active service. All paths are relative to the project, unless they are a host's own.
 
     - ``inputs``: the files that Compose reads for it, and ``attached`` those of its secrets and configs.
-    - ``variables``: those that its environment needs.
+    - ``variables``: those that its environment needs, and ``environment`` what its files write into that.
     - ``settings``, ``content``: see `Started`.
     """
 
@@ -66,6 +66,7 @@ class Service:
     inputs: Tree
     attached: Mapping[str, Tree]
     variables: frozenset[str]
+    environment: Mapping[str, object]
     has_build: bool
     borrows_volumes: bool
     has_fixed_address: bool
@@ -75,6 +76,9 @@ class Service:
     networks: tuple[str, ...]
     is_in_host_network: bool
 
+    def get_mount_key(self, target: str) -> str:
+        return self.mounts[target].key if target in self.mounts else ""
+
     @property
     def socket_targets(self) -> list[str]:
         """Where it mounts Docker's socket."""
@@ -83,10 +87,23 @@ class Service:
 
 @frozen
 class Storage:
-    """A volume or folder that may hold data, and the services that use it."""
+    """A volume or folder that may hold data, the services that use it, and each one's writable targets."""
 
     services: tuple[str, ...]
-    is_writable: bool = True
+    mounts: tuple[tuple[str, str], ...]
+
+    @property
+    def is_writable(self) -> bool:
+        return bool(self.mounts)
+
+    @property
+    def writers(self) -> set[str]:
+        return {service for service, _ in self.mounts}
+
+    @property
+    def users(self) -> tuple[str, ...]:
+        """The services, with those that write first."""
+        return tuple(sorted(self.services, key=lambda name: name not in self.writers))
 
 
 @dataclass(frozen=True, repr=False)
@@ -130,6 +147,16 @@ class Bundle:
             waves.append(ready)
             sorter.done(*ready)
         return waves
+
+    def digest_variables(self, name: str) -> dict[str, str]:
+        """Return a digest of each variable that a service gets, or that the files use outside any
+        environment."""
+        service = self.services[name]
+        values = self.variables.get_values({*service.variables, *self.variables.common})
+        return {
+            key: self.variables.compute_digest(key, values.get(key), service.environment.get(key))
+            for key in sorted({*values, *service.environment})
+        }
 
     def find_awaited(self, *conditions: str) -> set[str]:
         """Return the services on which others depend with one of these conditions."""

@@ -11,9 +11,10 @@ from overweave.core.model import Fleet
 from overweave.core.wording import join_first_items, split_comma_list
 from overweave.inventory.hosts_option import parse_host
 
+from .data.choices import Choices
+from .data.memory import find_unused_copies, recall_places
 from .facts import States, find_placement
 from .model import Bundle
-from .moves import find_holders
 
 Wishes = Mapping[str, Sequence[str]]
 """The hosts that the user names, by service."""
@@ -24,7 +25,7 @@ class Place(NamedTuple):
     why: str
 
 
-def _find_service(option: str, word: str, bundles: Sequence[Bundle]) -> tuple[str, str]:
+def find_service(option: str, word: str, bundles: Sequence[Bundle]) -> tuple[str, str]:
     """Return the project and the service for SERVICE or PROJECT/SERVICE. Raises `UsageError`."""
     project, _, service = word.rpartition("/")
     owners = [b.name for b in bundles if service in b.services and project in ("", b.name)]
@@ -39,7 +40,7 @@ def parse_socket_users(options: Sequence[str], bundles: Sequence[Bundle]) -> dic
     """Return the services of --fleet-socket by project. Raises `UsageError`."""
     if list(options) == ["none"]:
         return {bundle.name: [] for bundle in bundles}
-    return group_by_key(_find_service("--fleet-socket", word, bundles) for word in split_comma_list(*options))
+    return group_by_key(find_service("--fleet-socket", word, bundles) for word in split_comma_list(*options))
 
 
 def parse_places(options: Sequence[str], bundles: Sequence[Bundle], fleet: Fleet) -> dict[str, Wishes]:
@@ -48,7 +49,7 @@ def parse_places(options: Sequence[str], bundles: Sequence[Bundle], fleet: Fleet
     names = {host.access.address: host.name for host in fleet.hosts} | {name: name for name in fleet.names}
     for option in options:
         target, _, listed = option.partition("=")
-        project, service = _find_service("--place", target, bundles)
+        project, service = find_service("--place", target, bundles)
         if not (hosts := split_comma_list(listed)):
             raise UsageError(f"--place {option!r} names no host", hint="as in --place api=web1,web2")
         for host in hosts:
@@ -60,16 +61,16 @@ def parse_places(options: Sequence[str], bundles: Sequence[Bundle], fleet: Fleet
     return dict(wishes)
 
 
-def place_services(bundle: Bundle, states: States, wishes: Wishes, *, leaves_data: bool) -> dict[str, Place]:
+def place_services(bundle: Bundle, states: States, wishes: Wishes, choices: Choices) -> dict[str, Place]:
     """Return each service's hosts, in the order in which the services start. Raises `Refused`."""
-    recorded = find_placement(states)["services"]
+    recorded, remembered = find_placement(states)["services"], recall_places(states, bundle.storage)
     for name in sorted(wishes.keys() - {*bundle.services, *bundle.inactive}):
         raise UsageError(
             f"`place:` names {name}, which is no service of {bundle.name}", hint="correct the inventory"
         )
     places: dict[str, Place] = {}
     for name in bundle.services:
-        given_up = leaves_data and name in wishes
+        given_up = name in wishes and choices.gives_up_host(name)
         if absent := [
             host
             for host in (*wishes.get(name, ()), *(() if given_up else recorded.get(name, ())))
@@ -77,10 +78,12 @@ def place_services(bundle: Bundle, states: States, wishes: Wishes, *, leaves_dat
         ]:
             raise Refused(
                 f"service {name} is placed on {absent[0]}, which is not among these hosts",
-                hint=f"name all hosts. If that one is gone for good: `--place {name}=HOST --leave-data`",
+                hint=f"name all hosts. If that one is gone for good: `--place {name}=HOST --start-empty "
+                f"{name}`, "
+                f"or `--use-data {name}` once you have restored its data on HOST",
             )
         keys = [key for key, storage in bundle.storage.items() if name in storage.services]
-        choices = {
+        reasons = {
             "you placed it there": wishes.get(name, ()),
             "it was placed there before": recorded.get(name, ()),
             "it runs there": [host for host, state in states.items() if state.runs(name)],
@@ -91,11 +94,12 @@ def place_services(bundle: Bundle, states: States, wishes: Wishes, *, leaves_dat
                 host
                 for key in keys
                 if bundle.storage[key].services == (name,) or not recorded
-                for host in find_holders(states, key, (name,))
+                for host in remembered[key]["hosts"] or find_unused_copies(states, key)
+                if host in states and states[host].get_data(key).has_data
             ],
         }
-        if why := next((why for why, hosts in choices.items() if hosts), ""):
-            places[name] = Place(tuple(host for host in states if host in choices[why]), why)
+        if why := next((why for why, hosts in reasons.items() if hosts), ""):
+            places[name] = Place(tuple(host for host in states if host in reasons[why]), why)
     for group in bundle.summary.groups:
         placed = sorted(
             (name for name in group.services if name in places), key=lambda name: name not in wishes

@@ -5,38 +5,39 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
 
-from overweave.agent.model.placement import OWN, PARTIAL, Placement
-from overweave.agent.model.shipping import (
-    CONTROL,
-    KEEP,
-    LEFT_OVER,
-    RECORD,
-    find_affected,
-)
+from overweave.agent.model.placement import Deployment
+from overweave.agent.model.shipping import CONTROL, RECORD, find_affected
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Images
 from overweave.overlay.doctor.proxies import Located
 from overweave.remote.steps import Plan, Stage, Step, abbreviate_names, make_plan
 
-from .facts import States, find_placement
+from .changes import (
+    HostFiles,
+    describe_other_deployer,
+    find_changed_variables,
+    find_last_deployment,
+    list_host_files,
+)
+from .data.cases import Namesake
+from .data.choices import Choices
+from .data.plan import plan_data
+from .data.stages import list_stopping, plan_data_stages, plan_room_checks
+from .facts import States
 from .images import plan_images
+from .kept_images import keep_images
 from .model import HEALTH_CONDITION, JOB_CONDITION, Bundle
-from .moves import plan_data
 from .placement import Place, Wishes, place_services
 from .proxies import foresee_containers
+from .records import make_placement, plan_records, plan_settlement
 from .shipment import Shipment, pack_services
 from .steps import (
     AwaitServices,
-    CheckRoom,
-    CopyData,
     CopyFiles,
     DeleteUnusedFiles,
-    RecordPlacement,
     RemoveServices,
-    SetDataAside,
     StartServices,
-    StopServices,
     VerifyProject,
     list_container_ids,
 )
@@ -46,11 +47,14 @@ ADOPTED = "is adopted"
 
 @frozen
 class UpOptions:
-    move_data: bool = False
-    leave_data: bool = False
+    """``choices`` are by project. The run begins at ``time``, and is that of ``who``."""
+
+    choices: Mapping[str, Choices] = field(default_factory=dict)
     pull: bool = False
     remove_orphans: bool = False
     seconds: float = 600
+    who: str = ""
+    time: float = 0
 
 
 @frozen
@@ -65,7 +69,10 @@ class FileChanges:
 
 @frozen
 class ProjectPlan:
-    """``preparation`` touches nothing that runs, so that of all projects comes first."""
+    """``preparation`` touches nothing that runs, so that of all projects comes first.
+
+    ``moving`` has the source and the target of each service that stops for a move.
+    """
 
     name: str
     places: Mapping[str, Place]
@@ -73,6 +80,10 @@ class ProjectPlan:
     changes: Plan
     notes: Sequence[str]
     containers: Sequence[Located] = field(repr=False)
+    moving: Mapping[str, tuple[str, str]]
+    files: Sequence[HostFiles]
+    variables: Sequence[str]
+    last_deployed: Deployment | None
 
 
 class ProjectPlanner:
@@ -88,23 +99,33 @@ class ProjectPlanner:
         wishes: Wishes,
         options: UpOptions,
         old_compose: Collection[str] = (),
+        namesake: Namesake | None = None,
     ) -> None:
         self._bundle, self._states, self._options, self._old_compose = bundle, states, options, old_compose
         self._remote, self._jobs = bundle.remote, bundle.find_awaited(JOB_CONDITION)
-        self._places = place_services(bundle, states, wishes, leaves_data=options.leave_data)
+        self._choices = options.choices.get(bundle.name, Choices())
+        self._deployed = Deployment(time=options.time, who=options.who, folder=f"/{'/'.join(bundle.folder)}")
+        self._places = place_services(bundle, states, wishes, self._choices)
         self._hosts = {name: place.hosts for name, place in self._places.items()}
         self._local = {
             host: [name for name, hosts in self._hosts.items() if host in hosts] for host in states
         }
-        self._data = plan_data(
-            bundle, states, self._hosts, moves=options.move_data, leaves=options.leave_data
+        self._data = data = plan_data(
+            bundle,
+            states,
+            self._hosts,
+            self._choices,
+            removes_orphans=options.remove_orphans,
+            namesake=namesake,
         )
-        self._notes = [*bundle.notes, *self._data.notes]
-        owners = {name for move in self._data.moves for name in self._data.storage[move.key].services}
-        self._moving = {
-            name for group in bundle.summary.groups if owners & {*group.services} for name in group.services
+        self._stopping = list_stopping(data, self._local)
+        self._removed = {
+            *data.replaced,
+            *((h, name) for h, names in self._stopping.items() for name in names),
         }
-        self._refilled = {move.target for move in self._data.moves} | {host for host, _ in self._data.cleared}
+        self._kept = keep_images(bundle, states, self._hosts, data.moving, pull=options.pull)
+        self._notes = [*bundle.notes, *data.notes, *self._kept.notes]
+        self._refilled = {*self._stopping, *(m.target for m in data.moves), *(r.host for r in data.renewals)}
         self.shipments = {
             host: self._pack(host, names)
             for host, names in self._local.items()
@@ -112,61 +133,89 @@ class ProjectPlanner:
         }
 
     def plan_project(self, files: Mapping[str, FileChanges], sources: Images) -> ProjectPlan:
-        images, new_images = plan_images(
-            self._bundle, self._states, self._hosts, sources, pull=self._options.pull
-        )
+        bundle, states, data, options = self._bundle, self._states, self._data, self._options
+        images, new_images = plan_images(bundle, states, self._hosts, sources, self._kept, pull=options.pull)
         starts = self._find_starts(files, new_images)
+        starting = list(dict.fromkeys(host for _, host in starts))
         rewritten = [
             host
             for host, shipment in self.shipments.items()
             if host in self._refilled or files[host].actions.keys() & shipment.control_paths
         ]
-        checks = (
-            VerifyProject(
-                host,
-                "a mistake must not reach the running project",
-                self._remote,
-                self._local[host],
-                self.shipments[host],
-            )
-            for host in rewritten
-            if self._local[host]
+        placement = make_placement(
+            bundle,
+            states,
+            self._hosts,
+            data,
+            now=options.time,
+            removed=self._removed,
+            removes_orphans=options.remove_orphans,
         )
-        if adopted := sorted({host for (_, host), reason in starts.items() if reason == ADOPTED}):
-            self._notes.append(
-                f"from now on, use Compose in {self.shipments[adopted[0]].folder} on {', '.join(adopted)}. "
-                "Keep the former folder: it is still mounted, but would start all services"
-            )
-        early, late = self._plan_removals({host for _, host in starts})
+        early, late = self._plan_removals(starting)
         changes = make_plan(
-            Stage("placement", tuple(self._plan_records())),
-            *self._plan_moves(),
+            *plan_records(bundle, states, placement, data, self._kept.tags),
+            *plan_data_stages(bundle, states, data, self._stopping, self._exclude_services),
             Stage("removal", tuple(early)),
             Stage("files", tuple(self._copy_control_files(host, self.shipments[host]) for host in rewritten)),
             *self._plan_starts(starts),
             Stage("clean-up", (*late, *self._plan_cleanup(files, starts, rewritten))),
+            *plan_settlement(bundle, placement, data, starting, next(iter(starting or states))),
         )
-        preparation = make_plan(Stage("checks", (*checks, *self._plan_room_checks())), *images)
+        checks = (
+            *map(self._verify, filter(self._local.get, rewritten)),
+            *plan_room_checks(bundle, states, data),
+        )
+        unusual = [
+            f for h, found in files.items() for f in list_host_files(h, self.shipments[h], found.actions)
+        ]
+        last = find_last_deployment(states)
+        notes = [
+            *describe_other_deployer(bundle.name, last, self._deployed),
+            *self._notes,
+            *self._describe_adoption(starts),
+            *(found.describe() for found in unusual),
+        ]
         return ProjectPlan(
-            self._bundle.name,
+            bundle.name,
             self._places,
-            preparation,
+            make_plan(Stage("checks", checks), *images),
             changes,
-            self._notes,
-            foresee_containers(self._bundle, self._hosts),
+            notes,
+            foresee_containers(bundle, self._hosts),
+            data.moving,
+            unusual,
+            find_changed_variables(bundle, states),
+            last,
         )
+
+    def _describe_adoption(self, starts: Mapping[tuple[str, str], str]) -> Iterator[str]:
+        if adopted := sorted({host for (_, host), reason in starts.items() if reason == ADOPTED}):
+            yield (
+                f"from now on, use Compose in {self.shipments[adopted[0]].folder} on {', '.join(adopted)}. "
+                "Keep the former folder: it is still mounted, but would start all services"
+            )
 
     def _pack(self, host: str, names: Collection[str]) -> Shipment:
-        anonymous = [
-            key for key in self._list_data(self._data.used, host, names) if key not in self._bundle.storage
-        ]
-        return pack_services(self._bundle, names, self._states[host].record, anonymous)
+        record = self._states[host].record | {"kept_images": self._kept.tags[host]}
+        shipment = pack_services(self._bundle, names, record, self._name_volumes(host, names))
+        shipment.named = {
+            "replaced": shipment.locate_named(self._choices.replaced_paths),
+            "deleted": shipment.locate_named(self._choices.deleted_paths),
+        }
+        return shipment
 
-    def _list_data(self, copies: Iterable[tuple[str, str]], host: str, names: Collection[str]) -> list[str]:
-        return [key for at, key in copies if at == host and {*names} & {*self._data.storage[key].services}]
+    def _name_volumes(self, host: str, names: Collection[str]) -> dict[str, str]:
+        named = self._data.named.get(host, {})
+        return {key: named[key] for key in self._data.list_keys(*names) if key in named}
 
-    def _list_running(self, host: str, names: Iterable[str]) -> tuple[str, ...]:
-        return tuple(c.name for c in self._states[host].list_containers(*names) if c.is_running)
+    def _verify(self, host: str) -> VerifyProject:
+        names, why = self._local[host], "a mistake must not reach the running project"
+        arriving = [name for name in names if self._data.moving.get(name, ("", ""))[1] == host]
+        return VerifyProject(host, why, self._remote, names, arriving, self.shipments[host])
+
+    def _exclude_services(self, host: str, names: Collection[str]) -> CopyFiles:
+        others = [name for name in self._local[host] if name not in names]
+        return self._copy_control_files(host, self._pack(host, others))
 
     def _copy_control_files(self, host: str, shipment: Shipment) -> CopyFiles:
         return CopyFiles(
@@ -193,124 +242,18 @@ class ProjectPlanner:
                 shipment,
             )
 
-    def _plan_records(self) -> Iterator[Step]:
-        last, services = find_placement(self._states), self._bundle.services
-        placement = Placement(
-            serial=last["serial"],
-            services={name: sorted(hosts) for name, hosts in self._hosts.items()},
-            jobs=sorted(name for name in services if name in self._jobs or not services[name].replicas),
-            stateful=sorted(
-                {
-                    name
-                    for storage in self._bundle.storage.values()
-                    if storage.is_writable
-                    for name in storage.services
-                }
-            ),
-            fleet_socket=list(self._bundle.fleet_socket or ()),
-            is_down=False,
-        )
-        placement["serial"] += any(state.record["placement"] != placement for state in self._states.values())
-        for host, state in self._states.items():
-            record = state.record
-            data = record["data"] | {key: PARTIAL for at, key in self._data.superseded if at == host}
-            # From now on, the source of a move is known without its containers.
-            data |= {
-                key: OWN
-                for key, source, _ in self._data.moves
-                if source == host and key in self._bundle.storage
-            }
-            if state.has_new_pins or (record["placement"], record["host"], record["data"]) != (
-                placement,
-                host,
-                data,
-            ):
-                fields = {
-                    "placement": placement,
-                    "host": host,
-                    "folder": record["folder"],
-                    "pins": record["pins"],
-                    "data": data,
-                }
-                yield RecordPlacement(host, "`check` and later runs go by it", self._remote, fields)
-
-    def _plan_room_checks(self) -> Iterator[Step]:
-        for target, moves in group_by_key((move.target, move) for move in self._data.moves).items():
-            yield CheckRoom(
-                target,
-                "a full disk would leave the service stopped",
-                self._remote,
-                group_by_key((move.source, move.key) for move in moves),
-                {
-                    host: {"folder": s.record["folder"], "pins": s.record["pins"]}
-                    for host, s in self._states.items()
-                },
-            )
-
-    def _find_leaving(self, host: str) -> set[str]:
-        """Return the services that have containers or data on a host, and are not placed there."""
-        present = {container.service for container in self._states[host].containers}
-        present.update(
-            name for at, key in self._data.left if at == host for name in self._data.storage[key].services
-        )
-        return present.difference(self._local[host])
-
-    def _plan_moves(self) -> Iterator[Stage]:
-        """Yield the stages in which data moves. Meanwhile, the Compose files of neither host have its
-        service."""
-        moves, why = self._data.moves, "its data moves"
-        leaving = {move.source: sorted(self._moving & self._find_leaving(move.source)) for move in moves}
-        stops: list[Step] = []
-        for host, names in leaving.items():
-            stops.append(StopServices(host, why, self._remote, names, self._list_running(host, names)))
-            if self._states[host].has_files:
-                stops.append(
-                    self._copy_control_files(
-                        host,
-                        self._pack(host, [name for name in self._local[host] if name not in self._moving]),
-                    )
-                )
-        yield Stage("stop", tuple(stops))
-        yield Stage(
-            "data",
-            (
-                *(
-                    CopyData(move.target, "its service moves here", self._remote, move.key, move.source)
-                    for move in moves
-                ),
-                *(
-                    SetDataAside(host, "the copy here is outdated", self._remote, key)
-                    for host, key in self._data.cleared
-                ),
-            ),
-        )
-        yield Stage(
-            "handover",
-            tuple(
-                RemoveServices(
-                    host,
-                    why,
-                    self._remote,
-                    names,
-                    (),
-                    self._list_data(self._data.left, host, names),
-                    stop=False,
-                )
-                for host, names in leaving.items()
-            ),
-        )
-
     def _plan_removals(self, starting: Collection[str]) -> tuple[list[Step], list[Step]]:
         """Return the removals that must precede the starts, and those that follow them."""
         early: list[Step] = []
         late: list[Step] = []
-        sources, services = {move.source for move in self._data.moves}, self._bundle.services
+        services = self._bundle.services
         for host, state in self._states.items():
-            for name in sorted(self._find_leaving(host) - (self._moving if host in sources else set())):
+            present = {c.service for c in state.containers if (host, c.service) not in self._removed}
+            for name in sorted(present.difference(self._local[host])):
                 if name not in services and not self._options.remove_orphans:
                     self._notes.append(f"{name} on {host} is no active service: --remove-orphans removes it")
                     continue
-                left = self._list_data(self._data.left, host, [name])
+                left = [key for key in self._data.list_keys(name) if state.get_data(key).has_data]
                 holds_port = host in starting and any(
                     container.ports for container in state.list_containers(name)
                 )
@@ -321,7 +264,7 @@ class ProjectPlanner:
                     else "it is no active service"
                 )
                 (early if is_early else late).append(
-                    RemoveServices(host, why, self._remote, [name], self._list_running(host, [name]), left)
+                    RemoveServices(host, why, self._remote, [name], state.list_running([name]), left)
                 )
         return early, late
 
@@ -354,12 +297,14 @@ class ProjectPlanner:
             if not (last := state.record["started"].get(name)):
                 starts[name, host] = ADOPTED if containers else "is new here"
                 continue
+            image = self._kept.get_image(self._bundle, host, name)
             reasons = {
+                "has other data": (host, name) in self._removed or (host, name) in self._data.restarted,
                 "has other settings": (last["settings"], last["content"])
                 != (service.settings, service.content),
                 "has other files": name in affected[host] or name in state.record["outdated"],
-                "may have another image": (host, service.image) in new_images,
-                "has another image": any(c.image_id != state.images.get(service.image) for c in containers),
+                "may have another image": (host, image) in new_images,
+                "has another image": any(c.image_id != state.images.get(image) for c in containers),
                 "restarts with a dependency": any((other, at) in starts for at, other in followed)
                 or last["follows"] != list_container_ids(self._states, followed),
                 "is not ready": not last["is_ready"]
@@ -413,10 +358,12 @@ class ProjectPlanner:
             why,
             self._remote,
             names,
-            self._list_running(host, names),
-            {name: (services[name].settings, services[name].content) for name in names},
+            self._states[host].list_running(name for name in names if (host, name) not in self._removed),
+            {n: (services[n].settings, services[n].content, self._bundle.digest_variables(n)) for n in names},
             {name: self._list_followed(name, host) for name in names},
-            self._list_data(self._data.used, host, names),
+            self._data.list_keys(*names),
+            list(self._name_volumes(host, names)),
+            self._deployed,
             # Without the option, Compose would run a finished job again.
             no_deps=host not in self._old_compose or bool(self._jobs & reached.difference(names)),
         )
@@ -444,12 +391,6 @@ class ProjectPlanner:
                 for path, action in files[host].actions.items()
                 if shipment.scopes.get(path) != CONTROL
             }
-            if kept := [path for path, action in actions.items() if action == KEEP]:
-                self._notes.append(
-                    f"{host} keeps what was written there, and does not get your {abbreviate_names(kept)}"
-                )
-            if left_over := [path for path, action in actions.items() if action == LEFT_OVER]:
-                self._notes.append(f"{host} keeps {abbreviate_names(left_over)}, which you no longer have")
             if RECORD in actions.values():
                 yield from self._copy_mounted_files(
                     host, [name for name in self._local[host] if (name, host) not in starts]

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
-import json
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -21,7 +19,6 @@ from overweave.core.compose import ComposeProject, ComposeSource
 from overweave.core.grouping import group_by_key
 from overweave.inventory.compose.loader import ProjectLoader
 from overweave.inventory.compose.normalize import (
-    RELATIVE_MARK,
     index_settings,
     is_true,
     require_resolved,
@@ -113,13 +110,6 @@ class _BundleReader:
     def _scan_files(self, paths: Iterable[Path | str]) -> Tree:
         return {self._relate(path): self._scanner.scan_file(path) for path in paths if isinstance(path, Path)}
 
-    def _compute_digest(self, *values: object) -> str:
-        """Return a digest that is the same in a colleague's checkout."""
-        text = json.dumps(values, sort_keys=True, default=str, ensure_ascii=False)
-        return hashlib.sha256(
-            text.replace(f"{RELATIVE_MARK}{self._folder}", "").encode(errors="surrogateescape")
-        ).hexdigest()
-
     def _list_mounts(self) -> list[tuple[str, dict[str, Any]]]:
         return [
             (str(name), mount)
@@ -192,8 +182,10 @@ class _BundleReader:
             ]
         )
         attached, content, variables = self._read_attachments(body)
-        variables |= self._read_env_files(present)
+        environment: dict[str, object] = {}
+        variables |= self._read_env_files(present, environment)
         for definition in body["definitions"]:
+            environment |= index_settings(definition.body.get("environment"))
             variables |= definition.variables
             self._secrets |= pick_secrets(index_settings(definition.body.get("environment")), by_name=True)
         mounts = {target: self._read_mount(mount) for target, mount in (body.get("volumes") or {}).items()}
@@ -215,19 +207,20 @@ class _BundleReader:
             inputs=inputs,
             attached=attached,
             variables=frozenset(variables),
+            environment=environment,
             has_build=bool(body.get("build")),
             borrows_volumes=bool(body.get("volumes_from")),
             has_fixed_address=any(
                 endpoint.get(f"ipv{version}_address") for endpoint in endpoints for version in (4, 6)
             ),
-            settings=self._compute_digest(
+            settings=self._variables.compute_digest(
                 [definition.body for definition in body["definitions"]],
                 _list_signatures(inputs),
                 self._variables.get_values(variables),
                 [mount.key for mount in mounts.values()],
                 networks,
             ),
-            content=self._compute_digest(content, sorted(attached)),
+            content=self._variables.compute_digest(content, sorted(attached)),
             labels={
                 str(key): str(value or "")
                 for definition in body["definitions"]
@@ -248,14 +241,16 @@ class _BundleReader:
             {},
         )
 
-    def _read_env_files(self, paths: Sequence[Path]) -> set[str]:
-        """Note the secrets in env files, and return the variables that the files take from outside."""
+    def _read_env_files(self, paths: Sequence[Path], lines: dict[str, object]) -> set[str]:
+        """Note the secrets in env files, add each assignment to ``lines``, and return the variables that the
+        files take from outside."""
         names: set[str] = set()
         for path in paths:
             # With `format: raw`, the file has another grammar. Compose judges it on the host.
             with contextlib.suppress(ComposeError):
                 for match, _ in iter_assignments(path):
                     names |= {match["name"]} if match.lastgroup == "name" else find_variable_names(match[0])
+                    lines[match["name"]] = match[0].strip()
                 self._secrets |= pick_secrets(read_variables([path], {IS_COMPLETE: ""}))
         return names
 
@@ -293,7 +288,7 @@ class _BundleReader:
         }
         variables |= {key for key, value in (build.get("args") or {}).items() if value is None}
         written = [definition.body.get("build") for definition in body["definitions"]]
-        digest = self._compute_digest(
+        digest = self._variables.compute_digest(
             written, body.get("platform"), _list_signatures(files), self._variables.get_values(variables)
         )
         return Build(str(name), digest, files, frozenset(variables))
@@ -301,7 +296,7 @@ class _BundleReader:
     def _collect_variables(self) -> None:
         """Sort the variables of the files into those that all hosts need, and those of single services."""
         variables = self._variables
-        variables.common |= self._read_env_files(self._loader.env_files)
+        variables.common |= self._read_env_files(self._loader.env_files, {})
         for document in self._loader.documents.values():
             variables.mentioned |= find_variable_names(document)
             for part in (document, *map(index_settings, index_settings(document.get("services")).values())):
@@ -323,7 +318,7 @@ class _BundleReader:
     def _find_storage(self) -> dict[str, Storage]:
         """Return the volumes and the outermost folders in which a host may have data."""
         uses = [
-            (*found, name, not is_true(mount["read_only"]))
+            (*found, name, "" if is_true(mount["read_only"]) else str(mount.get("target")))
             for name, mount in self._list_mounts()
             if (found := find_storage(self._model, mount))
             and (found[0] == "volume" or isinstance(found[1], Path) or not is_true(mount["read_only"]))
@@ -332,12 +327,14 @@ class _BundleReader:
         users = group_by_key(
             (
                 self._make_key(kind, paths[find_outermost(str(source), paths)] if kind == "path" else source),
-                (name, writes and not is_config_file(source)),
+                (name, "" if is_config_file(source) else target),
             )
-            for kind, source, name, writes in uses
+            for kind, source, name, target in uses
         )
         return {
-            key: Storage(tuple(sorted({name for name, _ in found})), any(writes for _, writes in found))
+            key: Storage(
+                tuple(sorted({name for name, _ in found})), tuple(sorted(use for use in found if use[1]))
+            )
             for key, found in users.items()
         }
 

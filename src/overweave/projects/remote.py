@@ -121,8 +121,9 @@ class Request:
         while (frame := self.receive())[0] == DATA:
             yield frame[1]
 
-    def send_streams(self, streams: Iterable[Iterable[bytes]], what: str) -> None:
-        """Send each stream with its end mark, and show the progress."""
+    def send_streams(self, streams: Iterable[Iterable[bytes]], what: str, size: int = 0) -> None:
+        """Send each stream with its end mark, and show the progress. ``size`` is about what they have in
+        all."""
         sent, shown = 0, self._run.clock.monotonic()
         for chunks in streams:
             for chunk in chunks:
@@ -131,7 +132,8 @@ class Request:
                 sent += len(chunk)
                 if (now := self._run.clock.monotonic()) > shown + PROGRESS_SECONDS:
                     shown = now
-                    self._run.progress(self._host, Activity(f"{what}: {sent >> 20} MB copied"))
+                    total = f" of {max(size, sent) >> 20}" if size else ""
+                    self._run.progress(self._host, Activity(f"{what}: {sent >> 20}{total} MB copied"))
             self.send(END)
 
     def send_files(self, files: Mapping[str, LocalFile]) -> None:

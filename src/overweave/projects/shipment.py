@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -14,7 +14,6 @@ from overweave.agent.model.placement import (
     ProjectRecord,
     is_within,
     locate_mount,
-    make_volume_name,
 )
 from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.agent.model.shipping import (
@@ -33,12 +32,15 @@ GUARD = "x-overweave: ${OVERWEAVE_GUARD:?run Compose in the project folder itsel
 
 @dataclass(repr=False)
 class Shipment:
-    """Files by their path on a host. ``users`` has the services that mount each of the ``scopes``."""
+    """Files by their path on a host. ``users`` has the services that mount each of the ``scopes``, and
+    ``sources`` its path in the project. ``named`` has the paths that the user wants replaced and deleted."""
 
     folder: str
     files: Tree = field(default_factory=dict)
     scopes: dict[str, str] = field(default_factory=dict)
     users: dict[str, list[str]] = field(default_factory=dict)
+    sources: dict[str, str] = field(default_factory=dict)
+    named: dict[str, list[str]] = field(default_factory=dict)
 
     @property
     def arguments(self) -> dict[str, Any]:
@@ -55,10 +57,21 @@ class Shipment:
     def locate(self, path: str) -> str:
         return os.path.normpath(os.path.join(self.folder, path))
 
-    def add_tree(self, top: str, tree: Tree, scope: str, service: str) -> None:
+    def add_tree(self, top: str, source: str, tree: Tree, scope: str, service: str) -> None:
         self.files |= {os.path.normpath(f"{top}/{name}"): file for name, file in tree.items()}
-        self.scopes[top] = scope
+        self.scopes[top], self.sources[top] = scope, source
         self.users.setdefault(top, []).append(service)
+
+    def locate_named(self, paths: Iterable[str]) -> list[str]:
+        """Return the host's paths of all that is mounted at or below these paths of the project."""
+        found = []
+        for path in paths:
+            for top, source in self.sources.items():
+                if contains_path(path, source):
+                    found.append(top)
+                elif contains_path(source, path):
+                    found.append(f"{top}/{os.path.relpath(path, source)}")
+        return found
 
     def add_control_file(self, name: str, file: LocalFile) -> None:
         """Add a file for Compose. Only Docker's users can read it, unless a container mounts it, too."""
@@ -72,6 +85,11 @@ class Shipment:
         """Return Compose's files at a temporary place."""
         files = {SCRATCH_FOLDER + path: self.files[path] for path in self.control_paths}
         return Shipment(SCRATCH_FOLDER + self.folder, files, dict.fromkeys(files, CONTROL))
+
+
+def contains_path(outer: str, inner: str) -> bool:
+    """Return whether a path in a project is another one, or lies above it."""
+    return is_within(inner, outer) or (outer == "." and not is_within(inner, ".."))
 
 
 def choose_folder(bundle: Bundle) -> str:
@@ -88,10 +106,10 @@ def choose_folder(bundle: Bundle) -> str:
 
 
 def pack_services(
-    bundle: Bundle, names: Collection[str], record: ProjectRecord, anonymous: Collection[str]
+    bundle: Bundle, names: Collection[str], record: ProjectRecord, anonymous: Mapping[str, str]
 ) -> Shipment:
-    """Return the files of a host that runs these services. ``anonymous`` has the keys of the anonymous
-    volumes that were moved there."""
+    """Return the files of a host that runs these services. ``anonymous`` has the names of the anonymous
+    volumes that they are to get, by key."""
     shipment, control = Shipment(record["folder"]), dict(bundle.documents)
     variables: set[str] = set()
     for name in names:
@@ -99,9 +117,11 @@ def pack_services(
         control |= service.inputs
         variables |= service.variables
         for path, tree in service.attached.items():
-            shipment.add_tree(shipment.locate(path), tree, READ_ONLY, name)
+            shipment.add_tree(shipment.locate(path), path, tree, READ_ONLY, name)
         for mount in (mount for mount in service.mounts.values() if mount.scope):
-            shipment.add_tree(locate_mount(record, mount.key[5:]), mount.tree, mount.scope, name)
+            shipment.add_tree(
+                locate_mount(record, mount.key[5:]), mount.key[5:], mount.tree, mount.scope, name
+            )
     for old in (locate_mount(record, path) for path in (*bundle.documents, ENV_FILE)):
         if old not in shipment.users and not is_within(old, ROOT):
             # An adopted folder keeps the user's own Compose files.
@@ -112,10 +132,7 @@ def pack_services(
         shipment.add_control_file(RENAMED.get(path, path), file)
     files = [*(RENAMED.get(path, path) for path in bundle.files), OVERRIDE_FILE]
     changes = {name: list(_override_service(bundle, name, record, anonymous)) for name in names}
-    volumes = {
-        name: {"name": name, "external": True}
-        for name in sorted(make_volume_name(bundle.name, key) for key in anonymous)
-    }
+    volumes = {name: {"name": name, "external": True} for name in sorted(anonymous.values())}
     override = _render_override(bundle, changes) + (f"volumes: {_to_yaml(volumes)}\n" if volumes else "")
     for path, text in {
         OVERRIDE_FILE: override,
@@ -187,12 +204,14 @@ def _render_override(bundle: Bundle, changes: dict[str, list[str]]) -> str:
 
 
 def _override_service(
-    bundle: Bundle, name: str, record: ProjectRecord, anonymous: Collection[str]
+    bundle: Bundle, name: str, record: ProjectRecord, anonymous: Mapping[str, str]
 ) -> Iterator[str]:
     """Yield the settings of a service that differ on the host."""
     service = bundle.services[name]
     if service.has_build:
         yield from ("build: !reset null", f"image: {_to_yaml(service.image)}", "pull_policy: never")
+    elif name in record["kept_images"]:
+        yield from (f"image: {_to_yaml(record['kept_images'][name][1])}", "pull_policy: never")
     if any(entry["path"] in RENAMED for entry in service.env_files):
         entries = [entry | {"path": RENAMED.get(entry["path"], entry["path"])} for entry in service.env_files]
         yield f"env_file: !override {_to_yaml(entries)}"
@@ -201,9 +220,7 @@ def _override_service(
     ]
     prefix = f"anonymous:{name}:"
     mounts += (
-        f"{make_volume_name(bundle.name, key)}:{key.removeprefix(prefix)}"
-        for key in sorted(anonymous)
-        if key.startswith(prefix)
+        f"{anonymous[key]}:{key.removeprefix(prefix)}" for key in sorted(anonymous) if key.startswith(prefix)
     )
     if name in (bundle.fleet_socket or ()):
         socket = {

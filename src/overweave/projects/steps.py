@@ -6,17 +6,16 @@ import contextlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field
 
-from overweave.agent.model.placement import Started
-from overweave.agent.project.frames import ANSWER, NEED
+from overweave.agent.model.placement import Deployment, Started
+from overweave.agent.project.frames import ANSWER
 from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.frozen import frozen
-from overweave.core.protocols import Activity
 from overweave.remote.steps.base import HostStep, abbreviate_names, no_undo
 from overweave.remote.steps.context import StepContext
 from overweave.remote.steps.engine import ProvideImage
 
+from .data.copies import describe_data
 from .facts import HostState, survey_host
-from .moves import describe_data
 from .remote import RemoteProject
 from .shipment import Shipment
 
@@ -36,7 +35,7 @@ class ProjectStep(HostStep):
 
 
 @contextlib.contextmanager
-def _explain_failure(hint: str) -> Iterator[None]:
+def explain_failure(hint: str) -> Iterator[None]:
     try:
         yield
     except OverweaveError as e:
@@ -46,15 +45,26 @@ def _explain_failure(hint: str) -> Iterator[None]:
 
 @frozen
 class VerifyProject(ProjectStep):
+    """The ``arriving`` services are about to stop on another host."""
+
     services: Sequence[str]
+    arriving: Sequence[str]
     shipment: Shipment = field(repr=False)
 
     def __str__(self) -> str:
-        return f"let Compose check the files of {self.project.name}"
+        ports = f", and check the ports of {', '.join(self.arriving)}" if self.arriving else ""
+        return f"let Compose check the files of {self.project.name}{ports}"
 
     def run(self, context: StepContext) -> None:
         scratch = self.shipment.move_to_scratch()
-        self._ship(context, "verify_files", scratch, folder=scratch.folder, services=self.services)
+        self._ship(
+            context,
+            "verify_files",
+            scratch,
+            folder=scratch.folder,
+            services=self.services,
+            arriving=self.arriving,
+        )
 
 
 @frozen
@@ -71,7 +81,7 @@ class PullServiceImage(ProjectStep):
         return f"pull {self.image}"
 
     def run(self, context: StepContext) -> None:
-        with _explain_failure(
+        with explain_failure(
             "no service was replaced. Check the name; for a private image, run `docker login` on the host"
         ):
             self._call(context, "pull_image", image=self.image, platform=self.platform)
@@ -120,11 +130,29 @@ class CopyImage(ProjectStep):
 
 
 @frozen
-class RecordPlacement(ProjectStep):
-    fields: Mapping[str, object]
+class CopyRunningImage(ProjectStep):
+    image_id: str
+    tag: str
+    source: str
 
     def __str__(self) -> str:
-        return f"record the placement of {self.project.name}"
+        return f"copy the image {self.tag} from {self.source}"
+
+    def run(self, context: StepContext) -> None:
+        with (
+            self.project.open(context, self.source, "send_image", image=self.image_id) as sender,
+            self.project.open(context, self.host, "receive_running_image", tag=self.tag) as receiver,
+        ):
+            receiver.send_streams([sender.read_chunks()], self.tag)
+            receiver.expect(ANSWER)
+
+
+@frozen
+class RecordPlacement(ProjectStep):
+    fields: Mapping[str, object] = field(repr=False)
+
+    def __str__(self) -> str:
+        return f"record the {'placement' if 'placement' in self.fields else 'data'} of {self.project.name}"
 
     def run(self, context: StepContext) -> None:
         self._call(context, "update_record", fields=self.fields)
@@ -142,7 +170,8 @@ class CopyFiles(ProjectStep):
         return f"copy {self.what}"
 
     def run(self, context: StepContext) -> None:
-        self._ship(context, "copy_files", self.shipment, only=self.scopes, users=self.shipment.users)
+        shipment = self.shipment
+        self._ship(context, "copy_files", shipment, only=self.scopes, users=shipment.users, **shipment.named)
 
 
 @frozen
@@ -154,58 +183,6 @@ class DeleteUnusedFiles(ProjectStep):
 
     def run(self, context: StepContext) -> None:
         self._call(context, "delete_unused_files", needed=self.needed)
-
-
-@frozen
-class CheckRoom(ProjectStep):
-    sources: Mapping[str, Sequence[str]]
-    """The keys of the data, by the host that has it."""
-    paths: Mapping[str, object]
-    """The ``folder`` and ``pins`` of each host, which may not be recorded yet."""
-
-    def __str__(self) -> str:
-        return "check that the data fits"
-
-    def run(self, context: StepContext) -> None:
-        sizes: dict[str, int] = {}
-        for source, keys in self.sources.items():
-            sizes |= self.project.call(context, source, "measure_data", keys=keys, paths=self.paths[source])
-        self._call(context, "require_room", sizes=sizes, paths=self.paths[self.host])
-
-
-@frozen
-class CopyData(ProjectStep):
-    key: str
-    source: str
-
-    def __str__(self) -> str:
-        return f"copy and verify {describe_data(self.key)} from {self.source}"
-
-    def run(self, context: StepContext) -> None:
-        with (
-            _explain_failure(
-                f"the service is stopped, and its data is whole on {self.source}. Fix the cause and run the "
-                "same command again, or place it there again"
-            ),
-            self.project.open(context, self.source, "send_data", key=self.key) as sender,
-            self.project.open(context, self.host, "receive_data", key=self.key) as receiver,
-        ):
-            receiver.send(NEED, sender.expect(NEED))
-            receiver.send_streams([sender.read_chunks()], describe_data(self.key))
-            context.progress(self.host, Activity("comparing the copy with its source"))
-            receiver.send(ANSWER, sender.expect(ANSWER))
-            receiver.expect(ANSWER)
-
-
-@frozen
-class SetDataAside(ProjectStep):
-    key: str
-
-    def __str__(self) -> str:
-        return f"start {describe_data(self.key)} afresh"
-
-    def run(self, context: StepContext) -> None:
-        self._call(context, "clear_place", key=self.key)
 
 
 @frozen
@@ -224,14 +201,16 @@ class ServiceStep(ProjectStep):
 class StartServices(ServiceStep):
     """Run `docker compose up`.
 
-    - ``digests``: each service's settings and content, as in `Started`.
+    - ``digests``: each service's settings, content and variables, as in `Started`.
     - ``follows``: for each service, the hosts and services after which it is recreated.
-    - ``data``: the keys of the data that is this host's from now on.
+    - ``data``: the keys of the data that is this host's from now on; ``named`` as in `DataPlan`.
     """
 
-    digests: Mapping[str, tuple[str, str]] = field(repr=False)
+    digests: Mapping[str, tuple[str, str, dict[str, str]]] = field(repr=False)
     follows: Mapping[str, Sequence[tuple[str, str]]]
     data: Sequence[str]
+    named: Sequence[str]
+    deployed: Deployment = field(repr=False)
     no_deps: bool
 
     def __str__(self) -> str:
@@ -248,10 +227,19 @@ class StartServices(ServiceStep):
                 content=content,
                 follows=list_container_ids(states, self.follows[name]),
                 is_ready=False,
+                variables=variables,
             )
-            for name, (settings, content) in self.digests.items()
+            for name, (settings, content, variables) in self.digests.items()
         }
-        self._call(context, "start_services", services=services, data=self.data, no_deps=self.no_deps)
+        self._call(
+            context,
+            "start_services",
+            services=services,
+            data=self.data,
+            named=self.named,
+            deployed=self.deployed,
+            no_deps=self.no_deps,
+        )
 
 
 def list_container_ids(states: Mapping[str, HostState], places: Sequence[tuple[str, str]]) -> list[str]:
@@ -270,7 +258,7 @@ class AwaitServices(ProjectStep):
         return f"wait for {', '.join(self.services)}"
 
     def run(self, context: StepContext) -> None:
-        with _explain_failure(
+        with explain_failure(
             "nothing after it was touched. Correct or revert the change, and run the same command again"
         ):
             self._call(
@@ -289,7 +277,7 @@ class StopServices(ServiceStep):
 
 @frozen
 class RemoveServices(ServiceStep):
-    """Remove containers. The data in ``left`` stays on the host, as an outdated copy."""
+    """Remove containers. The data in ``left`` stays on the host."""
 
     left: Sequence[str] = ()
     stop: bool = True
@@ -304,7 +292,6 @@ class RemoveServices(ServiceStep):
             context,
             "remove_services",
             services=self.services,
-            left=self.left,
             stop=self.stop,
             volumes=self.volumes,
         )

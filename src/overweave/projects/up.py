@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping, Sequence
+import os
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from overweave.agent.model.placement import ServiceContainer, make_empty_record
-from overweave.agent.model.shipping import WRITE
-from overweave.core.errors import Refused, raise_refusals
+from overweave.agent.model.shipping import DATABASE, READ_ONLY, WRITABLE, WRITE
+from overweave.core.errors import OverweaveError, Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
@@ -16,6 +17,7 @@ from overweave.overlay.changes import apply_plan
 from overweave.overlay.engines.images import require_step_archives
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
+from overweave.remote.apply.fleet_context import Done
 from overweave.remote.clients.image_archive import verify_archive
 from overweave.remote.facts.base.parsing import translate_parse_errors
 from overweave.remote.facts.fleet import FleetFacts
@@ -28,8 +30,11 @@ from .compose_program import (
     check_compose,
     gather_compose,
 )
-from .facts import DataState, HostState, find_placement
-from .model import Bundle
+from .data.cases import Namesake
+from .data.namesakes import find_namesake
+from .data.stranded import Stranded, find_stranded
+from .facts import DataState, HostState, States, find_placement, group_by_project, survey_host
+from .model import RENAMED, Bundle
 from .placement import Wishes
 from .plan import FileChanges, ProjectPlan, ProjectPlanner, UpOptions
 from .proxies import check_planned_proxies, give_fleet_socket, require_fleet_socket
@@ -50,6 +55,13 @@ class UpPlan:
     adopts: bool
     is_complete: bool
 
+    def list_stranded(self, done: Done) -> list[Stranded]:
+        return [
+            stranded
+            for project in self.projects
+            for stranded in find_stranded(project.name, project.moving.items(), self.plan.steps, done.steps)
+        ]
+
     def list_warnings(self, facts: FleetFacts) -> list[Finding]:
         return check_planned_proxies(
             facts, [located for project in self.projects for located in project.containers]
@@ -66,11 +78,12 @@ def plan_up(
     old = [host for host in engines if compose[host].is_before(FIRST_WITH_STABLE_HASH)]
     projects, all_states = [], list[HostState]()
     for bundle in bundles:
-        states = _gather_states(session, bundle, engines)
+        states = _gather_states(session, bundle, engines, wishes[bundle.name])
         bundle = give_fleet_socket(bundle, find_placement(states)["fleet_socket"])
         if bundle.fleet_socket:
             session.continue_with(require_fleet_socket(session.fleet))
-        planner = ProjectPlanner(bundle, states, wishes[bundle.name], options, old)
+        namesake = _find_namesake(session, bundle, states, [other.name for other in bundles])
+        planner = ProjectPlanner(bundle, states, wishes[bundle.name], options, old, namesake)
         files = _compare_files(session, bundle, states, planner)
         projects.append(planner.plan_project(files, session.fleet.images))
         for image, archive in require_step_archives(projects[-1].preparation.steps).items():
@@ -92,12 +105,36 @@ def plan_up(
     return UpPlan(
         projects,
         make_plan(Stage("compose", tuple(packages)), *(stage for part in parts for stage in part.stages)),
-        adopts=any(state.containers and not state.record["host"] for state in all_states),
+        adopts=any(state.containers and not state.has_record for state in all_states),
         is_complete=all(state.machine for state in all_states),
     )
 
 
-def _gather_states(session: Session, bundle: Bundle, engines: Sequence[str]) -> dict[str, HostState]:
+def _find_namesake(
+    session: Session, bundle: Bundle, states: States, known: Collection[str]
+) -> Namesake | None:
+    """Look for a new project among the others on the hosts, except for the ``known`` ones."""
+    if any(state.containers or state.record["placement"]["serial"] for state in states.values()):
+        return None
+    able = [host for host, state in states.items() if state.machine]
+    surveys = session.each(able, lambda host: survey_host(session, host)).all()
+    others = {name: found for name, found in group_by_project(surveys).items() if name not in known}
+    return find_namesake(bundle, others)
+
+
+def _describe_storage(bundle: Bundle) -> dict[str, object]:
+    """Return what a host needs to tell data from the files that `up` ships."""
+    kinds = {key: WRITABLE if storage.is_writable else READ_ONLY for key, storage in bundle.storage.items()}
+    local = dict.fromkeys((*RENAMED, *RENAMED.values()), "")
+    for mount in (mount for service in bundle.services.values() for mount in service.mounts.values()):
+        kinds |= {mount.key: DATABASE} if mount.scope == DATABASE and mount.key in kinds else {}
+        local |= {os.path.normpath(f"{mount.key[5:]}/{name}"): f.signature for name, f in mount.tree.items()}
+    return {"data": kinds, "local": local}
+
+
+def _gather_states(
+    session: Session, bundle: Bundle, engines: Sequence[str], wishes: Wishes
+) -> dict[str, HostState]:
     services, folder = bundle.services, choose_folder(bundle)
     arguments = {
         "folder": folder,
@@ -106,16 +143,8 @@ def _gather_states(session: Session, bundle: Bundle, engines: Sequence[str]) -> 
             for name, service in services.items()
         },
         "borrowers": [name for name, service in services.items() if service.borrows_volumes],
-        "data": list(bundle.storage),
         "images": sorted({service.image for service in services.values()} - {""}),
-        "known": list(
-            {
-                file.signature
-                for service in services.values()
-                for mount in service.mounts.values()
-                for file in mount.tree.values()
-            }
-        ),
+        **_describe_storage(bundle),
     }
 
     def inspect_host(host: str) -> HostState:
@@ -124,9 +153,11 @@ def _gather_states(session: Session, bundle: Bundle, engines: Sequence[str]) -> 
             translate_parse_errors("its state of the project can't be read", host=host),
         ):
             if host in engines:
-                fields = bundle.remote.call(session, host, "inspect_project", **arguments)
+                placed = {name for name, hosts in wishes.items() if host in hosts}
+                expected = [key for key, storage in bundle.storage.items() if placed & {*storage.services}]
+                fields = bundle.remote.call(session, host, "inspect_project", expected=expected, **arguments)
                 fields["containers"] = tuple(ServiceContainer(*row) for row in fields["containers"])
-                fields["data"] = {key: DataState(*row) for key, row in fields["data"].items()}
+                fields["data"] = {key: DataState.decode(row) for key, row in fields["data"].items()}
                 return HostState(**fields)
         return HostState(make_empty_record() | {"folder": folder})
 
@@ -140,7 +171,9 @@ def _compare_files(
         shipment, state = planner.shipments[host], states[host]
         if not state.has_files and not state.record["pins"]:
             return FileChanges(dict.fromkeys(shipment.files, WRITE))
-        return FileChanges(*bundle.remote.call(session, host, "compare_files", **shipment.arguments))
+        return FileChanges(
+            *bundle.remote.call(session, host, "compare_files", **shipment.arguments, **shipment.named)
+        )
 
     return session.each(planner.shipments, compare_on_host).all()
 
@@ -152,11 +185,12 @@ def run_up(
     confirm: Callable[[UpPlan, Plan], None],
     *,
     replace_network: bool,
+    describe_stranded: Callable[[Sequence[Stranded]], Iterable[str]],
 ) -> tuple[UpPlan, Plan, Matrix | None]:
     """Deploy the networks, and start the projects. Return their plan, all steps, and the networks' proof.
 
     ``confirm`` is called with all steps before the first change, and again whenever more has become known.
-    No service starts if the proof fails.
+    No service starts if the proof fails. An error ends with the lines of ``describe_stranded``.
     """
     planned = make_up_plan()
     deployed = deploy_all_networks(
@@ -177,6 +211,11 @@ def run_up(
             hint="`overweave preflight` names it; install python3 there",
         )
     confirm(planned, planned.plan)
-    if planned.plan:
-        apply_plan(session, planned.plan)
+    done = Done()
+    try:
+        if planned.plan:
+            apply_plan(session, planned.plan, done)
+    except OverweaveError as e:
+        e.also += describe_stranded(planned.list_stranded(done))
+        raise
     return planned, Plan(deployed.plan.stages + planned.plan.stages), deployed.matrix

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -27,7 +29,8 @@ class ProjectVariables:
     """
 
     def __init__(self, env_files: Sequence[Path], folder: Path) -> None:
-        own = {IS_COMPLETE: "", "HOME": "~", "PWD": f"{RELATIVE_MARK}{folder}"}
+        self._own_folder = f"{RELATIVE_MARK}{folder}"
+        own = {IS_COMPLETE: "", "HOME": "~", "PWD": self._own_folder}
         self.values = read_variables(env_files, os.environ | own)
         self.common: set[str] = set()
         self.mentioned: set[str] = set()
@@ -49,6 +52,11 @@ class ProjectVariables:
             for name in names
             if name not in OF_THE_HOST and isinstance(value := self.values.get(name), str)
         }
+
+    def compute_digest(self, *values: object) -> str:
+        """Return a digest that is the same in a colleague's checkout."""
+        text = json.dumps(values, sort_keys=True, default=str, ensure_ascii=False)
+        return hashlib.sha256(text.replace(self._own_folder, "").encode(errors="surrogateescape")).hexdigest()
 
     def render_env_file(self, names: Iterable[str], ours: Mapping[str, str]) -> str:
         """Return an env file with these variables and ``ours``. The user's lines stay as they were

@@ -5,21 +5,21 @@ import os
 import pytest
 from tests.unit.inventory.test_compose import MAIN, write_files
 
-from overweave.agent.model.placement import ARRIVED, LEFT, OWN, PARTIAL, ServiceContainer, make_empty_record
+from overweave.agent.model.placement import ServiceContainer, make_empty_record
 from overweave.cli.shell.habits import translate_compose_words
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Images
 from overweave.inventory.compose.read import read_project
 from overweave.inventory.load import parse_fleet
-from overweave.projects.facts import DataState, HostState, find_placement
+from overweave.projects.data.choices import Choices
+from overweave.projects.facts import HostState, find_placement
 from overweave.projects.local_files import MAX_BYTES
-from overweave.projects.moves import plan_data
 from overweave.projects.placement import parse_places, place_services
 from overweave.projects.plan import FileChanges, ProjectPlanner, UpOptions
 from overweave.projects.read import read_bundle
 from overweave.projects.shipment import choose_folder, pack_builds, pack_services
 
-FOLDER, VOLUME = "/srv/overweave/myshop", "volume:myshop_data"
+FOLDER = "/srv/overweave/myshop"
 SHOP = """\
 services:
   db: {image: x, volumes: ["data:/d"], environment: {P: "${PASSWORD:?}"}}
@@ -39,17 +39,15 @@ def shop(tmp_path):
     return read_files(tmp_path, {MAIN: SHOP, ".env": "PASSWORD=hunter2\nMAJOR=1\nTAG=${MAJOR}.0\nOTHER=x\n"})
 
 
-def make_host(*running, mark=None, **record):
-    """``mark`` is the state of its volume with data; "" for one that `up` does not know."""
+def make_host(*running, **record):
     return HostState(
-        make_empty_record() | {"folder": FOLDER, "data": {VOLUME: mark} if mark else {}} | record,
+        make_empty_record() | {"folder": FOLDER} | record,
         tuple(ServiceContainer("myshop", name, name, name, "running") for name in running),
-        {} if mark is None else {VOLUME: DataState(True, True)},
     )
 
 
 def test_service_stays_where_it_runs_and_new_one_follows_its_tie_or_takes_the_first_host(shop):
-    places = place_services(shop, {"a": make_host(), "b": make_host("db")}, {}, leaves_data=False)
+    places = place_services(shop, {"a": make_host(), "b": make_host("db")}, {}, Choices())
     assert {name: place.hosts for name, place in places.items()} == {
         "db": ("b",),
         "backup": ("b",),
@@ -67,46 +65,7 @@ def test_newest_placement_counts_under_any_names_and_its_hosts_must_be_present(s
     }
     assert find_placement(states)["services"] == {"db": ["10.0.0.2"]}
     with pytest.raises(Refused, match="placed on db2, which is not among"):
-        place_services(shop, {"a": make_host(host="a", placement=new)}, {"db": ["a"]}, leaves_data=False)
-
-
-@pytest.mark.parametrize(
-    ("source", "target", "moves", "clears"),
-    [
-        (OWN, None, True, False),
-        ("", None, True, False),
-        (OWN, PARTIAL, True, False),
-        (OWN, ARRIVED, True, False),
-        (OWN, LEFT, True, False),
-        (LEFT, ARRIVED, False, False),
-        (LEFT, OWN, False, False),
-        ("", OWN, False, False),
-        (LEFT, LEFT, False, True),
-    ],
-)
-def test_service_starts_only_on_the_valid_copy_of_its_data(shop, source, target, moves, clears):
-    states, places = (
-        {"a": make_host(mark=source), "b": make_host(mark=target)},
-        dict.fromkeys(shop.services, "b"),
-    )
-    plan = plan_data(shop, states, places, moves=True, leaves=False)
-    assert (plan.moves, plan.cleared) == ([(VOLUME, "a", "b")] * moves, [("b", VOLUME)] * clears)
-    if moves:
-        with pytest.raises(Refused, match="would stay behind on a"):
-            plan_data(shop, states, places, moves=False, leaves=False)
-
-
-def test_mark_of_an_unfinished_move_does_not_empty_the_place(shop):
-    states = {"a": make_host(), "b": make_host(mark=PARTIAL)}
-    with pytest.raises(Refused, match="unfinished copy"):
-        plan_data(shop, states, dict.fromkeys(shop.services, "b"), moves=False, leaves=False)
-
-
-@pytest.mark.parametrize("target", ["", OWN])
-def test_move_does_not_replace_other_data(shop, target):
-    states = {"a": make_host(mark=OWN), "b": make_host(mark=target)}
-    with pytest.raises(Refused, match="it can't move"):
-        plan_data(shop, states, dict.fromkeys(shop.services, "b"), moves=True, leaves=False)
+        place_services(shop, {"a": make_host(host="a", placement=new)}, {"db": ["a"]}, Choices())
 
 
 def test_update_begins_on_the_broken_host_and_waits_there(shop):
@@ -114,7 +73,7 @@ def test_update_begins_on_the_broken_host_and_waits_there(shop):
     plan = ProjectPlanner(shop, states, {"api": ["a", "b"]}, UpOptions()).plan_project(
         dict.fromkeys(states, FileChanges()), Images()
     )
-    assert [f"{step.host}: {step}" for step in plan.changes.steps[2:]] == [
+    assert [f"{step.host}: {step}" for step in plan.changes.steps[3:-1]] == [
         "a: start backup, db",
         "a: wait for db",
         "b: start api",
@@ -128,7 +87,7 @@ def test_update_begins_on_the_broken_host_and_waits_there(shop):
 
 def test_host_gets_only_the_variables_of_its_services_and_the_shell_wins(shop, monkeypatch):
     monkeypatch.setenv("MAJOR", "2")
-    text = pack_services(shop, ["api"], make_host().record, ()).files[f"{FOLDER}/.env"].source.decode()
+    text = pack_services(shop, ["api"], make_host().record, {}).files[f"{FOLDER}/.env"].source.decode()
     assert [line for line in text.splitlines()[1:] if "COMPOSE" not in line] == [
         'PASSWORD="used-on-another-host"',
         'MAJOR="2"',
@@ -144,12 +103,12 @@ def test_only_relative_paths_in_use_are_shipped(tmp_path):
     bundle = read_files(
         tmp_path, {MAIN: f"services: {{a: {{image: x, volumes: {mounts}}}}}"} | dict.fromkeys(names, "")
     )
-    shipment = pack_services(bundle, ["a"], make_host(folder=choose_folder(bundle)).record, ())
+    shipment = pack_services(bundle, ["a"], make_host(folder=choose_folder(bundle)).record, {})
     assert shipment.files.keys() - shipment.control_paths == {
         f"{FOLDER}/{name}" for name in ("My Shop/conf", "My Shop/conf/a", "My Shop/one", "up")
     }
     with pytest.raises(Refused, match="further above"):
-        pack_services(bundle, ["a"], make_host().record, ())
+        pack_services(bundle, ["a"], make_host().record, {})
 
 
 def test_build_context_has_none_of_our_files_and_a_limit(tmp_path):
@@ -179,10 +138,14 @@ def test_wrong_place_option_is_named(shop, option, message):
         ("logs -f migrate -H a", "logs --service=migrate --follow -H a", ""),
         ("exec -i -u root db psql -h x", "exec --service=db --user root", "psql -h x"),
         ("up -d --build", "up", ""),
+        ("up --move-data migrate --move-data -H a", "up --move-data=migrate --move-data -H a", ""),
     ],
 )
 def test_tasks_take_arguments_as_compose_does(typed, words, command):
-    assert translate_compose_words(typed.split(), {"-H", "--user"}) == (words.split(), command.split())
+    assert translate_compose_words(typed.split(), {"-H", "--user", "--move-data"}) == (
+        words.split(),
+        command.split(),
+    )
 
 
 def test_size_limit_names_the_folder_with_the_data_and_not_the_last_file(tmp_path):

@@ -15,28 +15,74 @@ SCRATCH_FOLDER = f"{STATE_FOLDER}/scratch"
 FORMAT_VERSION = 1
 NOT_RUNNING, MISPLACED = "placement.missing", "placement.stray"
 OWN, PARTIAL, ARRIVED, LEFT = "own", "partial", "arrived", "left"
-"""The states of a host's copy of some data.
+"""A host's marks on its copy of some data: a service has started on it; a release before `DataPlace` had
+begun to copy it; it was copied and verified; it is outdated. A mark says what `up` did, and not what lies
+there now."""
+UNTOUCHED, TOUCHED = "untouched", "touched"
+"""Whether a copy is still as it was when `up` sealed it."""
 
-A move takes the target through PARTIAL to ARRIVED, and ends when the source records LEFT. Until then, the
-source's copy is the valid one.
-"""
+
+class DataPlace(TypedDict):
+    """What the fleet remembers of a volume or folder.
+
+    - ``mounts``: the service and the target of each writable mount; ``image`` is the first service's.
+    - ``hosts``: those that have the valid copies.
+    - ``next``: those that are to have them. The change counts once a service has run on a new one.
+    - ``replaces``: the key of the data that the services had before that change, if it is another.
+    - ``outdated``: the hosts whose copies are not valid, whatever their own marks say.
+    """
+
+    mounts: list[list[str]]
+    image: str
+    hosts: list[str]
+    next: list[str]
+    replaces: str
+    outdated: list[str]
+
+
+class CopyDetails(TypedDict, total=False):
+    """What a host has last seen of its copy of some data.
+
+    - ``mount_point``, ``inode``: where it was.
+    - ``volume``: the name of an anonymous volume; ``is_named`` if the override mounts it by that name.
+    - ``seal``: its fingerprint when it was copied or left, and the checksum of the copy, if there was one.
+    """
+
+    mount_point: str
+    inode: int
+    had_data: bool
+    volume: str
+    is_named: bool
+    seal: list[str]
+
+
+class Deployment(TypedDict):
+    """When a project was deployed, in seconds since the epoch, by whom, and from which folder."""
+
+    time: float
+    who: str
+    folder: str
 
 
 class Placement(TypedDict):
-    """Where a project's services belong. Each host has a copy, and the highest ``serial`` wins.
+    """Where a project's services belong. Each host has a copy, and the highest ``serial`` wins, then the
+    last ``written``. That is 0 if a release without ``data`` has written it.
 
     - ``services``: their hosts, in the order in which the services start.
     - ``jobs``: the services that need no running container.
     - ``stateful``: the services that can write to a volume or a folder.
     - ``fleet_socket``: those that have it in place of Docker's socket.
+    - ``data``: by the keys of `ProjectRecord.data`.
     """
 
     serial: int
+    written: float
     services: dict[str, list[str]]
     jobs: list[str]
     stateful: list[str]
     fleet_socket: list[str]
     is_down: bool
+    data: dict[str, DataPlace]
 
 
 class Started(TypedDict):
@@ -45,12 +91,14 @@ class Started(TypedDict):
     - ``settings``: a digest of what Compose compares by itself.
     - ``content``: a digest of its inline configs and secrets, which Compose does not compare.
     - ``follows``: the IDs of the containers after which it is to be recreated.
+    - ``variables``: a digest of each of its variables. Earlier releases wrote none.
     """
 
     settings: str
     content: str
     follows: list[str]
     is_ready: bool
+    variables: dict[str, str]
 
 
 class ProjectRecord(TypedDict):
@@ -58,11 +106,13 @@ class ProjectRecord(TypedDict):
 
     - ``host``: its own name in ``placement``.
     - ``pins``: the mounted paths that are not below ``folder``, as in an adopted project.
-    - ``data``: the state of each volume and folder, by ``volume:NAME``, ``path:PATH`` or
+    - ``data``: the mark of each volume and folder, by ``volume:NAME``, ``path:PATH`` or
       ``anonymous:SERVICE:TARGET``.
     - ``writable``: the shipped paths that were ever mounted writable.
     - ``outdated``: the services whose files have changed since they started.
     - ``built``: by image, a digest of its sources and its ID.
+    - ``kept_images``: by service, the image in its files, and the tag of the one that it has brought along.
+    - ``deployed``: the last run that has started a service here.
     """
 
     version: int
@@ -71,10 +121,13 @@ class ProjectRecord(TypedDict):
     folder: str
     pins: dict[str, str]
     data: dict[str, str]
+    details: dict[str, CopyDetails]
     writable: list[str]
     started: dict[str, Started]
     outdated: list[str]
     built: dict[str, list[str]]
+    kept_images: dict[str, list[str]]
+    deployed: Deployment
 
 
 class ServiceContainer(NamedTuple):
@@ -102,7 +155,9 @@ class ServiceContainer(NamedTuple):
 
 
 def make_empty_record() -> ProjectRecord:
-    placement = Placement(serial=0, services={}, jobs=[], stateful=[], fleet_socket=[], is_down=False)
+    placement = Placement(
+        serial=0, written=0, services={}, jobs=[], stateful=[], fleet_socket=[], is_down=False, data={}
+    )
     return ProjectRecord(
         version=FORMAT_VERSION,
         placement=placement,
@@ -110,10 +165,13 @@ def make_empty_record() -> ProjectRecord:
         folder="",
         pins={},
         data={},
+        details={},
         writable=[],
         started={},
         outdated=[],
         built={},
+        kept_images={},
+        deployed=Deployment(time=0, who="", folder=""),
     )
 
 
@@ -151,6 +209,10 @@ def find_misplacements(
 def is_host_path(key: str) -> bool:
     """Return whether some data is at a path of the host, outside the project."""
     return key.startswith(("path:/", "path:~"))
+
+
+def is_anonymous(key: str) -> bool:
+    return key.startswith("anonymous:")
 
 
 def make_volume_name(project: str, key: str) -> str:

@@ -28,7 +28,7 @@ from overweave.agent.model.shipping import (
     list_writable,
 )
 
-from .origins import CODE, THEIRS, WRITTEN, find_origin, has_own_data, is_of_earlier_release, read_signature
+from .origins import THEIRS, WRITTEN, find_origin, has_own_data, is_of_earlier_release, read_signature
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
@@ -93,6 +93,7 @@ def choose_actions(
         if kind == ABSENT or (kind == DATABASE and has_own_data(path, manifest, kind))
     }
     actions: dict[str, str] = {}
+    new_folders: set[str] = set()  # Those that take the place of a file.
     for path in sorted({*files, *manifest}):
         if not (around := list_scopes(path, scopes)):
             continue
@@ -101,8 +102,8 @@ def choose_actions(
         if around[-1] in frozen and wanted[0] and not is_named:
             actions[path] = KEEP if wanted[0] != FOLDER and wanted != entry[:2] else ""
             continue
-        if wanted[0] and actions.get(os.path.dirname(path)) in (WRITE, REPLACE):
-            actions[path] = WRITE  # Its folder is new.
+        if wanted[0] and list_scopes(path, new_folders):
+            actions[path] = WRITE
             continue
         file = File(kind, wanted, entry[:2], *examine_file(around[0], path, entry, kind))
         if not wanted[0]:
@@ -113,6 +114,8 @@ def choose_actions(
             actions[path] = WRITE  # Docker makes a folder for a file that is missing.
         else:
             actions[path] = _choose_for_present_file(file, is_named)
+            if wanted[0] == FOLDER and actions[path] in (WRITE, REPLACE):
+                new_folders.add(path)
     return {path: action for path, action in actions.items() if action}
 
 
@@ -142,6 +145,6 @@ def _choose_for_present_file(file: File, is_named: bool) -> str:
         return WRITE
     if is_named or file.kind == CONTROL:
         return REPLACE
-    if file.origin == CODE and (file.found != FOLDER or file.kind == READ_ONLY):
+    if file.origin != THEIRS and (file.found != FOLDER or file.kind == READ_ONLY):
         return REPLACE
     return KEEP if file.wanted != file.recorded or file.kind == READ_ONLY else ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import shutil
 from typing import TYPE_CHECKING, Any
 
@@ -12,6 +13,7 @@ from overweave.agent.model.placement import SCRATCH_FOLDER
 from .file_actions import choose_actions
 from .files import apply_actions
 from .frames import Failure
+from .ports import require_free_ports
 from .project import HostProject, get_login_home, receive_input, run_program, run_with_progress, send_output
 
 if TYPE_CHECKING:
@@ -29,15 +31,25 @@ def _receive_scratch_files(files: dict[str, Any], scopes: dict[str, str]) -> Ite
 
 
 def verify_files(
-    project: HostProject, files: dict[str, Any], scopes: dict[str, str], folder: str, services: list[str]
+    project: HostProject,
+    files: dict[str, Any],
+    scopes: dict[str, str],
+    folder: str,
+    services: list[str],
+    arriving: list[str],
 ) -> None:
-    """Raise `Failure` unless Compose accepts the files, and finds exactly these services in them."""
+    """Raise `Failure` unless Compose accepts the files, and finds exactly these services in them, and the
+    ports of the ``arriving`` ones are free."""
+    command = ("Compose refuses the project", "docker", "compose", "config")
     with _receive_scratch_files(files, scopes):
-        found = run_program(
-            "Compose refuses the project", "docker", "compose", "config", "--services", folder=folder
-        ).split()
+        found = run_program(*command, "--services", folder=folder).split()
+        resolved = json.loads(run_program(*command, "--format=json", folder=folder)) if arriving else {}
     if set(found) != set(services):
         raise Failure(f"Compose would run {', '.join(sorted(found))} here, and not {', '.join(services)}")
+    for name in arriving:
+        require_free_ports(
+            project, name, resolved["services"][name].get("ports") or (), {*services} - {*arriving}
+        )
 
 
 def _find_docker_command() -> tuple[str, ...]:
@@ -93,6 +105,15 @@ def send_image(project: HostProject, image: str) -> None:
 def receive_image(project: HostProject, image: str, digest: str) -> None:
     receive_input(f"the image {image} can't be loaded", "docker", "load")
     _record_image(project, image, digest)
+
+
+def receive_running_image(project: HostProject, tag: str) -> None:
+    """Load an image that was saved by its ID, which may be another in this host's kind of store, and tag
+    it."""
+    output = receive_input(f"the image {tag} can't be loaded", "docker", "load", "--quiet")
+    if not (loaded := re.search(r"Loaded image(?: ID)?: (\S+)", output)):
+        raise Failure(f"the image {tag} can't be loaded", output)
+    run_program(f"the image {tag} can't be tagged", "docker", "tag", loaded[1], tag)
 
 
 def _record_image(project: HostProject, image: str, digest: str) -> None:

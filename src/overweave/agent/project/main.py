@@ -9,10 +9,11 @@ import os
 from typing import Any
 
 from .console import attach_docker
-from .data import clear_place, measure_data, receive_data, require_room, send_data
+from .copies import list_copies, remove_copy
+from .data import leave_data, measure_data, receive_data, renew_place, require_room, seal_data, send_data
 from .files import compare_files, copy_files, delete_unused_files
 from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
-from .images import build_images, pull_image, receive_image, send_image, verify_files
+from .images import build_images, pull_image, receive_image, receive_running_image, send_image, verify_files
 from .inspection import inspect_project, survey_projects
 from .project import HostProject, create_root, lock_records
 from .services import await_services, remove_services, remove_volumes, start_services, stop_services
@@ -23,7 +24,15 @@ def update_record(project: HostProject, fields: Any) -> None:
     project.save_record()
 
 
-UNLOCKED: tuple[Any, ...] = (attach_docker, survey_projects, send_data, send_image, measure_data, pull_image)
+UNLOCKED: tuple[Any, ...] = (
+    attach_docker,
+    survey_projects,
+    send_data,
+    send_image,
+    measure_data,
+    pull_image,
+    list_copies,
+)
 WAITING: tuple[Any, ...] = (inspect_project, compare_files, require_room, stop_services, remove_services)
 """These wait for an earlier run, but don't need the folder of the projects."""
 WRITING: tuple[Any, ...] = (
@@ -31,9 +40,13 @@ WRITING: tuple[Any, ...] = (
     verify_files,
     build_images,
     receive_image,
+    receive_running_image,
     copy_files,
     delete_unused_files,
-    clear_place,
+    renew_place,
+    seal_data,
+    leave_data,
+    remove_copy,
     receive_data,
     start_services,
     await_services,

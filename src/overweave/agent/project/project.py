@@ -164,12 +164,15 @@ def send_output(what: str, *words: str) -> None:
     send_frame(END)
 
 
-def receive_input(what: str, *words: str) -> None:
-    """Run a program with the tool's stream as its input."""
+def receive_input(what: str, *words: str) -> str:
+    """Run a program with the tool's stream as its input, and return its output."""
     chunks = read_chunks()
-    with start_program(what, *words, stdin=subprocess.PIPE) as process, contextlib.suppress(
-        BrokenPipeError
-    ), io.BufferedWriter(process.stdin) as stream:
-        stream.writelines(chunks)
-    for _ in chunks:
-        pass  # A program need not read the padding of an archive.
+    with open(os.memfd_create("answer"), "w+b") as answer:
+        with start_program(
+            what, *words, stdin=subprocess.PIPE, stdout=answer
+        ) as process, contextlib.suppress(BrokenPipeError), io.BufferedWriter(process.stdin) as stream:
+            stream.writelines(chunks)
+        for _ in chunks:
+            pass  # A program need not read the padding of an archive.
+        answer.seek(0)
+        return answer.read().decode(errors="replace")

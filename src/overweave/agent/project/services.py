@@ -6,22 +6,27 @@ import contextlib
 import os
 import subprocess
 import time
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.placement import (
-    LEFT,
+    ARRIVED,
     OWN,
     ROOT,
     STATE_FOLDER,
+    CopyDetails,
+    Deployment,
     Started,
-    make_volume_name,
+    is_anonymous,
 )
 
-from .data import inspect_data, locate_data
 from .files import delete_unused_files
 from .frames import BUSY, NOTE, Failure, send_frame
-from .project import OUTPUT_LINES, HostProject, run_program
+from .places import inspect_data, list_data_keys, list_users, locate_data, observe_data
+from .project import OUTPUT_LINES, HostProject, create_root, run_program
 from .state import get_label, parse_time
+
+if TYPE_CHECKING:
+    from collections.abc import Container
 
 SETTLE_SECONDS, SETTLE_AFTER_CRASH_SECONDS = 1, 5
 """How long a container without a health check must have run."""
@@ -30,31 +35,52 @@ CRASH_SECONDS = 60
 
 
 def start_services(
-    project: HostProject, services: dict[str, Started], data: list[str], no_deps: bool
+    project: HostProject,
+    services: dict[str, Started],
+    data: list[str],
+    named: list[str],
+    deployed: Deployment,
+    no_deps: bool,
 ) -> None:
-    """Run `docker compose up`, and have it recreate the services with a change that it can't see."""
+    """Run `docker compose up`, and have it recreate the services with a change that it can't see.
+
+    ``data`` has the keys of the data that they start on, and ``named`` those of its anonymous volumes that
+    the override mounts by name.
+    """
     record = project.record
     for name, wanted in services.items():
         last = record["started"].get(name, wanted)
         if (last["content"], last["follows"]) != (wanted["content"], wanted["follows"]):
             record["outdated"].append(name)
     record["started"].update(services)
-    record["data"].update(dict.fromkeys(data, OWN))
+    record["deployed"] = deployed
+    for key in data:
+        details = record["details"].setdefault(key, {})
+        if record["data"].get(key) not in (OWN, ARRIVED):
+            details = record["details"][key] = CopyDetails(volume=locate_data(project, key).volume)
+        record["data"][key], details["is_named"] = OWN, key in named
     project.save_record()
     forced = {get_label(entry, "service") for entry in project.list_entries(services)} & {*record["outdated"]}
     command = ("docker", "compose", "up", "--detach", "--no-build", "--pull=never", *["--no-deps"] * no_deps)
-    for names, options in ((sorted(forced), ["--force-recreate"]), (sorted(services.keys() - forced), [])):
-        if names:
-            run_program(
-                f"Compose can't start {', '.join(names)}",
-                *command,
-                *options,
-                "--",
-                *names,
-                folder=record["folder"],
-            )
-    record["outdated"] = sorted({*record["outdated"]} - services.keys())
-    project.save_record()
+    try:
+        for names, options in ((forced, ["--force-recreate"]), (services.keys() - forced, [])):
+            if words := sorted(names):
+                failure = f"Compose can't start {', '.join(words)}"
+                run_program(failure, *command, *options, "--", *words, folder=record["folder"])
+        record["outdated"] = sorted({*record["outdated"]} - services.keys())
+    finally:
+        observe_data(project, _list_used_keys(project, services))
+        project.save_record()
+
+
+def _list_used_keys(project: HostProject, services: Container[str], *, running: bool = False) -> list[str]:
+    """Return the keys of the data that the services' containers mount, or only those that are ``running``."""
+    ids = {e["Id"] for e in project.list_entries(services) if e["State"] == "running" or not running}
+    return [
+        key
+        for key in list_data_keys(project)
+        if any(entry["Id"] in ids for entry, _ in list_users(project, locate_data(project, key)))
+    ]
 
 
 def await_services(project: HostProject, services: list[str], jobs: list[str], seconds: float) -> None:
@@ -82,6 +108,9 @@ def await_services(project: HostProject, services: list[str], jobs: list[str], s
         time.sleep(0.1 if waiting else 0)
     for service in services:
         project.record["started"][service]["is_ready"] = True
+    observe_data(project, keys := _list_used_keys(project, services), has_run=True)
+    for key in keys:
+        project.record["details"].get(key, {}).pop("seal", None)
     project.save_record()
 
 
@@ -109,16 +138,22 @@ def _find_problem(container: Any, waited: float, *, is_job: bool) -> tuple[str, 
 
 def stop_services(project: HostProject, services: list[str]) -> None:
     """Stop the services' containers. Compose does that where it can, and runs `pre_stop`."""
+    used, in_use = _list_used_keys(project, services), _list_used_keys(project, services, running=True)
     if os.path.isdir(project.record["folder"]):
         run_program("", "docker", "compose", "stop", "--", *services, folder=project.record["folder"])
     if ids := [entry["Id"] for entry in project.list_entries(services)]:
         run_program("the containers can't be stopped", "docker", "stop", *ids)
+    # Also of a project that was started by hand: nothing else leads to the anonymous volumes of a removed
+    # container.
+    if used:
+        observe_data(project, in_use, has_run=True)
+        observe_data(project, used)
+        create_root()
+        project.save_record()
 
 
-def remove_services(
-    project: HostProject, services: list[str], left: list[str], stop: bool, volumes: bool
-) -> None:
-    """Remove the services' containers, and record that the data in ``left`` is no longer valid here.
+def remove_services(project: HostProject, services: list[str], stop: bool, volumes: bool) -> None:
+    """Remove the services' containers.
 
     Without ``stop``, a container that runs is an error: it may have changed data that was copied.
     """
@@ -127,7 +162,6 @@ def remove_services(
     if ids := [entry["Id"] for entry in project.list_entries(services)]:
         run_program("the containers can't be removed", "docker", "rm", *["--volumes"] * volumes, *ids)
     if os.path.isdir(STATE_FOLDER):
-        project.record["data"].update(dict.fromkeys(left, LEFT))
         project.record["started"] = {
             name: last for name, last in project.record["started"].items() if name not in services
         }
@@ -136,18 +170,19 @@ def remove_services(
 
 def remove_volumes(project: HostProject) -> None:
     """Remove the project's volumes and shipped files. Its record goes, too, unless data remains."""
-    moved = {
-        make_volume_name(project.name, key) for key in project.record["data"] if key.startswith("anonymous:")
-    }
+    own = {locate_data(project, key).volume for key in project.record["data"] if is_anonymous(key)}
     volumes = project.engine.get("/volumes")["Volumes"] or ()
-    if names := [v["Name"] for v in volumes if get_label(v, "project") == project.name or v["Name"] in moved]:
+    if names := [v["Name"] for v in volumes if get_label(v, "project") == project.name or v["Name"] in own]:
         run_program("the volumes can't be removed", "docker", "volume", "rm", *names)
     delete_unused_files(project, [], in_writable_mounts=True)
     data = project.record["data"]
-    project.record["data"] = kept = {key: data[key] for key in data if inspect_data(project, key, set())[1]}
+    project.record["data"] = kept = {key: data[key] for key in data if inspect_data(project, key)["has_data"]}
+    project.record["details"] = {key: seen for key, seen in project.record["details"].items() if key in kept}
     project.save_record()
     if kept:
-        send_frame(NOTE, f"this data stays: {', '.join(locate_data(project, key)[0] or key for key in kept)}")
+        send_frame(
+            NOTE, f"this data stays: {', '.join(locate_data(project, key).path or key for key in kept)}"
+        )
         return
     run_program("", "find", f"{ROOT}/{project.name}", "-type", "d", "-empty", "-delete")
     for suffix in ("files", "json"):

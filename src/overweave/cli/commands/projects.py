@@ -1,4 +1,4 @@
-"""Tasks for Compose projects that run: `ps`, `logs`, `exec` and `down`."""
+"""Tasks for Compose projects that run: `ps`, `logs`, `exec`, `data` and `down`."""
 
 from __future__ import annotations
 
@@ -9,15 +9,17 @@ import signal
 import sys
 import threading
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from queue import SimpleQueue
 
 from invoke.exceptions import Exit
+from rich.console import Group
 from rich.text import Text
 
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.fleet import find_host
-from overweave.cli.execution.options import CHANGING_NETWORK, HOSTS, READING, Options
+from overweave.cli.execution.options import CHANGING, CHANGING_NETWORK, HOSTS, READING, Options
 from overweave.cli.execution.projects import PROJECT_HELP, choose_sources
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.report import data
@@ -25,7 +27,8 @@ from overweave.cli.report.projects import format_log_lines, list_rows, render_ro
 from overweave.cli.report.serialise import build_json_report
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
 from overweave.core.grouping import group_by_key
-from overweave.core.wording import join_first_items
+from overweave.core.protocols import Activity
+from overweave.core.wording import format_count, join_first_items
 from overweave.inventory.compose.read import read_project_name
 from overweave.projects.console import run_in_container, stream_logs
 from overweave.projects.facts import States, find_placement, survey_fleet
@@ -266,6 +269,61 @@ def exec_(
 
 
 @cluster_task(
+    name="data",
+    section=Section.INSPECT,
+    iterable=["compose", "service"],
+    help=PROJECT_HELP
+    | SERVICE_HELP
+    | {"prune": "remove the copies that are left behind, unfinished or set aside, after asking"},
+)
+def show_data(
+    c: FleetContext,
+    options: Options = CHANGING,
+    compose: list[str] | None = None,
+    project: str = "",
+    service: list[str] | None = None,
+    prune: bool = False,
+) -> None:
+    """
+    Show where a project's data is.
+
+    Lists each volume and writable path with its service, host, size and state, and the outdated copies that
+    moves have left.
+
+    Example: overweave data
+    """
+    # Imported late: the other tasks don't need them.
+    from overweave.cli.report.project_data import format_size, render_data, render_kept
+    from overweave.overlay.changes import apply_plan
+    from overweave.overlay.gather import gather_facts
+    from overweave.projects.data.listing import list_data, plan_pruning
+
+    # Only a removal takes the lock, so that the list also works during a move.
+    with start_run(
+        c, options if prune else replace(options, names=READING.names), skip_unreachable=True
+    ) as run:
+        projects = _find_projects(run, compose, project, service or ())
+        run.progress("", Activity("measuring the data"))
+        rows = [
+            row
+            for name, states in projects.items()
+            for row in list_data(run.session, name, states)
+            if not service or {*service}.intersection(row.services)
+        ]
+        report = partial(build_json_report, "data", data=[row._asdict() for row in rows])
+        if not prune:
+            run.show(render_data(rows), report())
+            return
+        plan, removed = plan_pruning(rows), [row for row in rows if not row.kept_because]
+        size = f"{format_size(sum(row.size or 0 for row in removed))} in {format_count(len(removed), 'path')}"
+        preview = Group(render_data(removed) if removed else Text("nothing to remove"), *render_kept(rows))
+        if run.confirm_plan(plan, f"This deletes {size} for good.", preview, report(removed=[])):
+            run.gather(gather_facts)
+            apply_plan(run.session, plan)
+            run.show(Text(f"removed {size}"), report(removed=[row._asdict() for row in removed]))
+
+
+@cluster_task(
     section=Section.CHANGE,
     featured=3,
     iterable=["compose"],
@@ -286,7 +344,8 @@ def down(
     """
     Remove a project's containers from all hosts.
 
-    Keeps its volumes, its networks and its placement, so that `overweave up` starts it again as it was.
+    Keeps its volumes, also anonymous ones, its networks and its placement, so that `overweave up` starts it
+    again as it was.
 
     Example: overweave down
     """
@@ -295,7 +354,7 @@ def down(
     from overweave.networks.declared.selection import NetworkSelection
     from overweave.overlay.changes import apply_plan
     from overweave.overlay.gather import gather_facts
-    from overweave.projects.down import plan_down
+    from overweave.projects.down import list_absent_hosts, plan_down
 
     with start_run(c, options, skip_unreachable=True) as run:
         session, projects = run.session, _find_projects(run, compose, project, guesses=False)
@@ -311,6 +370,9 @@ def down(
                 for stage in plan_down(name, states, volumes=volumes)
             )
         )
+        for name, states in projects.items():
+            if not session.not_asked and (absent := list_absent_hosts(states)):
+                run.progress("", f"warning: {name} also runs on {', '.join(absent)}, and stays there")
         removed = " and ".join(["containers", *["volumes"] * volumes, *["networks"] * networks])
         question = f"The {removed} of {', '.join(names)} are removed."
         if not run.confirm_plan(plan or networks, question, run.render_plan(plan), data.plan(plan)):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -13,16 +14,25 @@ from typing import TYPE_CHECKING
 from rich.console import Group
 
 from overweave.cli.execution import fleet
+from overweave.cli.execution.data_options import DATA_HELP, DataOptions, describe_stranded, read_choices
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.inventory_file import DEFAULT_INVENTORY
 from overweave.cli.execution.options import Options, exit_unless
 from overweave.cli.execution.projects import PROJECT_HELP, choose_sources
 from overweave.cli.execution.runner import TaskRun, start_run
-from overweave.cli.execution.session import Progress, add_given_key, confirm, load_task_fleet, prompt_yes_no
+from overweave.cli.execution.session import (
+    Progress,
+    add_given_key,
+    confirm,
+    describe_current_run,
+    load_task_fleet,
+    prompt_yes_no,
+)
 from overweave.cli.report import data, findings_text, plan_text, text
 from overweave.cli.report.projects import placements_to_json, render_placements, summarize_placements
 from overweave.cli.report.serialise import build_json_report
 from overweave.cli.report.truncation import MAX_REMINDER_LENGTH, summarize_containers
+from overweave.cli.shell.habits import ALL_SERVICES
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import UsageError
 from overweave.core.files import write_atomically
@@ -49,16 +59,23 @@ UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes")
 @cluster_task(
     section=Section.START,
     featured=1,
-    iterable=["compose", "place", "fleet_socket"],
+    iterable=[
+        "compose",
+        "place",
+        "fleet_socket",
+        "move_data",
+        "use_data",
+        "start_empty",
+        "replace_files",
+        "delete_files",
+    ],
     help=PROJECT_HELP
+    | DATA_HELP
     | {
         "place": "the hosts of a service, as in api=web1,web2 or PROJECT/api=web1; repeat it for more "
         "services",
         "fleet-socket": "give this service, such as Traefik, a read-only socket with all hosts' containers "
         "in place of Docker's; it keeps that until you say `none`",
-        "move-data": "stop a service that changes its host, and copy its volumes and folders; the source "
-        "stays",
-        "leave-data": "let a service change its host without the data that is not moved",
         "pull": "pull all images again, and build with the newest base images",
         "remove-orphans": "remove the containers of services that are no longer active in the files",
         "timeout": "how many seconds a health check or a job may take (default: 600)",
@@ -73,12 +90,16 @@ def up(
     project: str = "",
     place: list[str] | None = None,
     fleet_socket: list[str] | None = None,
-    move_data: bool = False,
+    move_data: list[str] | bool | None = None,
     leave_data: bool = False,
     pull: bool = False,
     remove_orphans: bool = False,
     timeout: float = 600.0,
     save_inventory: bool = False,
+    use_data: list[str] | None = None,
+    start_empty: list[str] | None = None,
+    replace_files: list[str] | None = None,
+    delete_files: list[str] | None = None,
 ) -> None:
     """
     Run a Compose project across the hosts.
@@ -88,7 +109,7 @@ def up(
     project. A second run updates only what has changed, host by host.
 
     A service without --place stays where it is. A new one goes with the services that it is tied to, or else
-    to the first host.
+    to the first host. A service that had data never starts without it, or twice, unless an option says so.
 
     Example: overweave up -H web1,web2,db1 --place db=db1 --place api=web1,web2
     """
@@ -106,6 +127,11 @@ def up(
         for source, bundle in zip(sources, bundles, strict=True)
     ]
     wishes = parse_places(place or (), bundles, wanted)
+    moved = [ALL_SERVICES] if move_data is True else move_data or ()
+    said = DataOptions(
+        moved, use_data or (), start_empty or (), leave_data, replace_files or (), delete_files or ()
+    )
+    choices = read_choices(said, sources, bundles, wishes)
     for source, bundle in zip(sources, bundles, strict=True):
         listed, given = dict(source.place), wishes[bundle.name]
         for name in (name for name in given if {*listed.get(name, given[name])} != {*given[name]}):
@@ -120,9 +146,10 @@ def up(
         from overweave.projects.up import plan_up, run_up
 
         session, summaries = run.session, run.note_projects(tuple(bundle.summary for bundle in bundles))
-        make_plan = partial(
-            plan_up, session, bundles, wishes, UpOptions(move_data, leave_data, pull, remove_orphans, timeout)
+        chosen = UpOptions(
+            choices, pull, remove_orphans, timeout, describe_current_run("up").who, time.time()
         )
+        make_plan = partial(plan_up, session, bundles, wishes, chosen)
         if options.dry_run:
             planned, replaces = make_plan(), options.replace_network
             checked, facts = deploy.run_preflight(session, replace_network=replaces)
@@ -141,7 +168,12 @@ def up(
             )
             return
         planned, plan, proof = run_up(
-            session, bundles, make_plan, _confirm_once(run), replace_network=options.replace_network
+            session,
+            bundles,
+            make_plan,
+            _confirm_once(run),
+            replace_network=options.replace_network,
+            describe_stranded=partial(describe_stranded, choices=choices),
         )
         report = partial(
             build_json_report,
@@ -157,7 +189,8 @@ def up(
         verdict = check_projects(session, names, partial(check_placements, session, names))
         run.show(check_text.render_verdict(verdict), report(check=check_data.verdict_to_json(verdict)))
     if not fleet.read_inventory(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config).fleet:
-        _offer_inventory(c, run, sources, save=save_inventory)
+        pinned = [replace(source, project=name) for source, name in zip(sources, names, strict=True)]
+        _offer_inventory(c, run, pinned, save=save_inventory)
     elif plan and verdict.healthy:
         progress("", "next: the tasks ps and logs show the services; check tests them")
     exit_unless(verdict.healthy)

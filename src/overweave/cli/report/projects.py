@@ -9,9 +9,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line, to_safe_text
 from overweave.core.wording import format_count, join_first_items
+from overweave.projects.changes import FILE_STATES
 from overweave.projects.facts import States, find_placement
 
 from .serialise import JsonObject
@@ -21,7 +23,7 @@ from .truncation import MAX_HOSTS_LENGTH, summarize_hosts
 if TYPE_CHECKING:
     from overweave.projects.plan import ProjectPlan
 
-MAX_PLACEMENT_LINES = 6
+MAX_PLACEMENT_LINES, MAX_NOTE_LENGTH = 6, 600
 STYLE_CODES = re.compile(r"\x1b\[[0-9;]*[mK]")
 
 
@@ -124,7 +126,22 @@ def summarize_placements(projects: Sequence[ProjectPlan]) -> RenderableType:
 
 
 def _render_notes(project: ProjectPlan) -> list[Text]:
-    return [Text(f"warning: {to_safe_line(note)}", style="yellow") for note in project.notes]
+    lines = [
+        Text(f"warning: {to_safe_line(note, MAX_NOTE_LENGTH)}", style="yellow") for note in project.notes
+    ]
+    if VERBOSITY.get() is Verbosity.VERBOSE:
+        lines += (
+            Text(to_safe_line(f"  {FILE_STATES[found.action]} on {found.host}: {path}"))
+            for found in project.files
+            for path in found.paths
+        )
+    elif project.files:
+        lines.append(Text("--verbose names these files", style="dim"))
+    if project.variables:
+        lines.append(
+            Text(to_safe_text(f"variables that change in {project.name}: {', '.join(project.variables)}"))
+        )
+    return lines
 
 
 def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
@@ -133,6 +150,12 @@ def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
             "project": project.name,
             "services": {name: place._asdict() for name, place in project.places.items()},
             "notes": project.notes,
+            "files": [
+                {"host": found.host, "state": FILE_STATES[found.action], "paths": found.paths}
+                for found in project.files
+            ],
+            "changed_variables": project.variables,
+            "last_deployed": project.last_deployed,
         }
         for project in projects
     ]

@@ -12,6 +12,8 @@ HELP_FLAGS = ("-h", "--help")
 OUTPUT_FLAGS = ("-q", "--quiet", "-v", "--verbose", "--no-color")
 SHORT_NAMES = {name: f"{name}-overlay" for name in ("deploy", "destroy", "validate", "plan")}
 JSON_FLAG = "--json"
+MOVE_FLAG, ALL_SERVICES = "--move-data", "*"
+"""The option is for all services unless one follows it."""
 SSH_FLAGS = ("-H", "-i", "-S")
 """Fabric's own options. After a task that still needs an argument, Invoke would take them for it."""
 
@@ -20,6 +22,7 @@ COMPOSE_FLAGS = {
     "up": {"-d": "", "--detach": "", "--build": "", "--wait": "", "-f": "--compose"},
     "down": {"-f": "--compose"},
     "ps": {"-a": "", "--all": "", "-f": "--compose"},
+    "data": {"-f": "--compose"},
     "logs": {"-f": "--follow", "-n": "--tail", "-t": "--timestamps"},
     "exec": {
         "-it": "",
@@ -56,7 +59,10 @@ def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -
         if word.startswith("-"):
             flag = flags.get(word, word)
             has_value = flag in takes_value and rest and (rest[0] == "-" or not rest[0].startswith("-"))
-            translated += [flag, rest.pop(0)] if has_value else filter(None, [flag])
+            if has_value and flag == MOVE_FLAG:
+                translated.append(f"{flag}={rest.pop(0)}")
+            else:
+                translated += [flag, rest.pop(0)] if has_value else filter(None, [flag])
         elif task in ("up", "down"):
             raise UsageError(
                 f"{task} takes whole projects, and no {word!r}", hint="choose one with --project or --compose"
@@ -86,8 +92,8 @@ def find_help_topic(words: Sequence[str], tasks: Collection[str], plain: Collect
 def normalise_arguments(
     words: Sequence[str], tasks: Collection[str], plain: Collection[str] = ()
 ) -> list[str]:
-    """Rewrite a command line so that ``--json`` without a file means stdout, ``-q`` may come before the task,
-    and ``-H`` anywhere.
+    """Rewrite a command line so that ``--json`` without a file means stdout, ``--move-data`` needs no
+    service, ``-q`` may come before the task, and ``-H`` anywhere.
 
     ``plain`` names the user's ordinary Fabric tasks, whose arguments stay as they are.
     """
@@ -107,6 +113,8 @@ def normalise_arguments(
             ssh_words += (word, next(pairs)[0])
         elif word == JSON_FLAG and (next_word is None or (next_word.startswith("-") and next_word != "-")):
             rest.append(f"{JSON_FLAG}=-")
+        elif word == MOVE_FLAG and (next_word is None or next_word.startswith("-") or next_word in tasks):
+            rest.append(f"{MOVE_FLAG}={ALL_SERVICES}")
         else:
             rest.append(word)
     return ssh_words + rest

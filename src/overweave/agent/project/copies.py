@@ -1,0 +1,100 @@
+"""Lists all copies of a project's data on this host, and removes those that the user gives up."""
+
+from __future__ import annotations
+
+import os
+import re
+
+from overweave.agent.model.placement import OWN, is_anonymous, is_host_path, is_within
+
+from .data import NOT_DATA, locate_unfinished, measure_size
+from .frames import Failure
+from .places import (
+    Place,
+    compute_fingerprint,
+    inspect_data,
+    is_shared,
+    list_data_keys,
+    list_users,
+    locate_data,
+)
+from .project import HostProject, run_program
+from .state import get_label, get_name
+
+ASIDE_SUFFIX = r"\.before-\d{8}-\d{6}-\d+"
+
+
+def _list_asides(path: str) -> list[str]:
+    folder, name = os.path.split(path)
+    names = os.listdir(folder) if os.path.isdir(folder) else ()
+    return sorted(
+        f"{folder}/{other}" for other in names if re.fullmatch(re.escape(name) + ASIDE_SUFFIX, other)
+    )
+
+
+def list_copies(project: HostProject) -> object:
+    """Return the fields of the tool's `DataState` and `Extent` by key."""
+    found = {}
+    # A path of the host that no service has used here is none of the project's.
+    for key in (
+        key for key in list_data_keys(project) if key in project.record["data"] or not is_host_path(key)
+    ):
+        place = locate_data(project, key)
+        path, is_local = place.path, bool(place.path) and not is_shared(key, place)
+        unfinished = [locate_unfinished(path)] if is_local and os.path.isdir(locate_unfinished(path)) else []
+        extent = {
+            "size": measure_size(path) if is_local else None,
+            "asides": {aside: measure_size(aside) for aside in (_list_asides(path) if is_local else ())},
+            "unfinished": {folder: measure_size(folder) for folder in unfinished},
+            "needed_by": _find_need(project, key, place) if is_local else "",
+        }
+        found[key] = inspect_data(project, key), extent
+    return found
+
+
+def _find_need(project: HostProject, key: str, place: Place) -> str:
+    """Return what still needs a place, whatever its mark says; "" for nothing."""
+    if users := list_users(project, place):
+        return get_name(users[0][0])
+    if is_within(project.record["folder"], place.path):
+        return "the project's Compose files"
+    for other in (other for other, mark in project.record["data"].items() if mark == OWN and other != key):
+        path = locate_data(project, other).path
+        if path and (is_within(path, place.path) or is_within(place.path, path)):
+            return other.partition(":")[2]
+    return ""
+
+
+def remove_copy(project: HostProject, key: str, path: str) -> None:
+    """Remove an outdated copy, or a path that was set aside from it or left unfinished."""
+    place = locate_data(project, key)
+    is_main = path == place.path
+    if not is_main and path not in (*_list_asides(place.path), locate_unfinished(place.path)):
+        raise Failure(f"{path} is no copy of {key}")
+    if needed_by := _find_need(project, key, place if is_main else Place(path)):
+        raise Failure(f"{path} is needed by {needed_by}")
+    seal = project.record["details"].get(key, {}).get("seal")
+    if is_main and seal and compute_fingerprint(path) != seal[0]:
+        raise Failure(f"{path} has changed since it was left behind")
+    # The place itself may be a volume's folder, or a disk.
+    is_emptied = is_main and os.path.isdir(path)
+    for entry in (
+        [f"{path}/{name}" for name in os.listdir(path) if name not in NOT_DATA] if is_emptied else [path]
+    ):
+        if os.path.isdir(entry) and not os.path.islink(entry):
+            run_program(f"{entry} can't be removed", "rm", "-rf", "--one-file-system", "--", entry)
+        else:
+            os.unlink(entry)
+    if is_main:
+        project.manifest = {name: e for name, e in project.manifest.items() if not is_within(name, path)}
+        project.save_manifest()
+    if place.volume and project.record["data"].get(key) != OWN:
+        _remove_empty_volume(project, key, place)
+
+
+def _remove_empty_volume(project: HostProject, key: str, place: Place) -> None:
+    """Remove a volume of the project if its folder has nothing left, also beside the data."""
+    volume, folder = project.engine.get(f"/volumes/{place.volume}"), os.path.dirname(place.path)
+    is_ours = is_anonymous(key) or get_label(volume, "project") == project.name
+    if is_ours and not os.listdir(place.path) and len(os.listdir(folder)) == 1:
+        run_program("", "docker", "volume", "rm", place.volume)

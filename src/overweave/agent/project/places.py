@@ -1,0 +1,247 @@
+"""Finds a project's volumes and folders on this host, and says what lies there now."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from overweave.agent.model.placement import (
+    ARRIVED,
+    OWN,
+    PARTIAL,
+    TOUCHED,
+    UNTOUCHED,
+    is_anonymous,
+    is_host_path,
+    is_within,
+    locate_mount,
+    make_volume_name,
+)
+from overweave.agent.model.shipping import WRITABLE
+
+from .frames import Failure
+from .origins import has_files, has_own_data, walk_paths
+from .project import HostProject
+from .state import get_label, get_name, list_entries
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+ANONYMOUS_NAME = re.compile("[0-9a-f]{64}")
+NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph")
+VOLATILE_FOLDERS = ("/run", "/tmp", "/dev")  # noqa: S108
+"""What is in them may go at each boot."""
+
+
+class Place(NamedTuple):
+    """Where some data lies. ``path`` is "" for a volume that is missing, or that has no folder of its own.
+
+    ``obstacle`` says why it can't be copied.
+    """
+
+    path: str
+    volume: str = ""
+    obstacle: str = ""
+    is_volatile: bool = False
+
+
+def locate_data(project: HostProject, key: str) -> Place:
+    if key.startswith("path:"):
+        path = os.path.realpath(locate_mount(project.record, key[5:]))
+        is_special = os.path.exists(path) and not os.path.isdir(path) and not os.path.isfile(path)
+        return Place(path, is_volatile=is_special or any(is_within(path, top) for top in VOLATILE_FOLDERS))
+    name, *others = _list_anonymous_names(project, key) if is_anonymous(key) else [key[7:]]
+    volume = project.engine.get(f"/volumes/{name}")
+    if not volume:
+        return Place("", name)
+    if (volume["Options"] or {}).get("type") == "tmpfs":
+        return Place("", name, is_volatile=True)
+    if volume["Driver"] != "local" or volume["Options"]:
+        return Place("", name, "it has a driver or a device of its own")
+    return Place(volume["Mountpoint"], name, "each of several containers has its own" if others else "")
+
+
+def _list_anonymous_names(project: HostProject, key: str) -> list[str]:
+    """Return the volumes that a service's containers have for a key, or else the one that they would get."""
+    _, service, target = key.split(":", 2)
+    own = make_volume_name(project.name, key)
+    entries = () if project.record["data"].get(key) in (PARTIAL, ARRIVED) else project.list_entries([service])
+    mounted = {m.get("Name", "") for e in entries for m in e["Mounts"] or () if m["Destination"] == target}
+    names = sorted(name for name in mounted if name == own or ANONYMOUS_NAME.fullmatch(name))
+    return names or [project.record["details"].get(key, {}).get("volume") or own]
+
+
+def list_data_keys(project: HostProject) -> list[str]:
+    """Return the keys of all data that the record or the containers know of."""
+    entries = list_entries(project.engine, project.name)
+    keys = {*project.record["data"], *project.record["placement"]["data"]}
+    for entry in entries:
+        own = [m for m in entry["Mounts"] or () if ANONYMOUS_NAME.fullmatch(m.get("Name", ""))]
+        service = get_label(entry, "service")
+        keys.update(
+            f"anonymous:{service}:{mount['Destination']}"
+            for mount in own
+            if not _is_borrowed(project, entry, mount["Name"], entries)
+        )
+    return sorted(keys)
+
+
+def _is_borrowed(project: HostProject, entry: Any, volume: str, entries: list[Any]) -> bool:
+    """Return whether a container has a volume from another one, by `volumes_from`."""
+    if not any(m.get("Name") == volume for other in entries if other != entry for m in other["Mounts"] or ()):
+        return False
+    container = project.engine.get(f"/containers/{entry['Id']}/json")
+    return bool(container and container["HostConfig"].get("VolumesFrom"))
+
+
+def list_users(project: HostProject, place: Place) -> list[tuple[Any, Any]]:
+    """Return each container of the host, running or not, with its mount of the data or of a part of it."""
+
+    def is_data(mount: Any) -> bool:
+        if place.volume and mount.get("Name") == place.volume:
+            return True
+        return bool(place.path) and is_within(os.path.realpath(mount["Source"] or "/"), place.path)
+
+    entries = project.engine.get("/containers/json?all=1")
+    return [(entry, mount) for entry in entries for mount in entry["Mounts"] or () if is_data(mount)]
+
+
+def _is_running(entry: Any) -> bool:
+    return entry["State"] in ("running", "paused")
+
+
+def require_unused(project: HostProject, place: Place, *, allows_readers: bool = False) -> None:
+    users = list_users(project, place)
+    if names := {get_name(e) for e, m in users if _is_running(e) and (m["RW"] or not allows_readers)}:
+        raise Failure(f"{place.path} is in use by {', '.join(sorted(names))}")
+
+
+def find_mount(path: str) -> tuple[str, str]:
+    """Return the mount point and the type of the file system that has a path, or would get it."""
+    found = "/", ""
+    with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as file:
+        for fields in map(str.split, file):
+            point = re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), fields[4])
+            if is_within(path, point.rstrip("/")) and len(point) >= len(found[0]):
+                found = point, fields[fields.index("-") + 1]
+    return found
+
+
+def is_shared(key: str, place: Place) -> bool:
+    """Return whether a path of the host is on a network file system."""
+    if not is_host_path(key):
+        return False
+    os.path.exists(f"{place.path}/.")  # This makes an automounter mount it.
+    return find_mount(place.path)[1].startswith(NETWORK_FILE_SYSTEMS)
+
+
+def compute_fingerprint(top: str) -> str:
+    """Return a digest that changes when somebody adds, removes, replaces or writes a file below a path."""
+    digest = hashlib.sha256()
+    for path in filter(os.path.isfile, walk_paths(top)):
+        info = os.lstat(path)
+        digest.update(os.fsencode(f"{path[len(top) :]}\0{info.st_ino} {info.st_size} {info.st_mtime_ns}\0"))
+    return digest.hexdigest()
+
+
+def check_seal(project: HostProject, key: str, place: Place) -> tuple[str, str]:
+    """Return UNTOUCHED and the checksum of the last copy, if there was one; TOUCHED; or "" without a seal."""
+    if not (seal := project.record["details"].get(key, {}).get("seal")):
+        return "", ""
+    try:
+        return (UNTOUCHED, seal[1]) if compute_fingerprint(place.path) == seal[0] else (TOUCHED, "")
+    except FileNotFoundError:
+        return TOUCHED, ""  # A container is at work in it.
+
+
+def _find_loss(project: HostProject, key: str, place: Place, *, is_running: bool) -> str:
+    """Return what has happened to the data on which a service has run here; "" if it is still there."""
+    record = project.record
+    if record["data"].get(key) != OWN or place.is_volatile or (place.obstacle and not place.path):
+        return ""
+    details = record["details"].get(key)
+    if details is None:
+        # An earlier release has set the mark, and did so before Compose made the place.
+        has_failed = any(not started["is_ready"] for started in record["started"].values())
+        return "" if os.path.exists(place.path) or has_failed else "is gone"
+    disk = details.get("mount_point", "/")
+    if is_within(place.path, disk) and not is_within(find_mount(place.path)[0], disk):
+        return f"is on a disk that is not mounted at {disk}"
+    if not os.path.exists(place.path):
+        # Several containers each had an anonymous volume, and no name leads to those.
+        return "is gone" if details.get("had_data" if details.get("volume") == "" else "inode") else ""
+    # A service that runs may empty its own folder, such as a queue.
+    is_in_use = is_running and os.stat(place.path).st_ino == details.get("inode")
+    return "is empty" if details.get("had_data") and not is_in_use and not has_files(place.path) else ""
+
+
+def _holds_data(
+    project: HostProject, key: str, place: Place, kind: str = WRITABLE, local: Mapping[str, str] | None = None
+) -> bool:
+    if not place.path:
+        return bool(place.obstacle)
+    if is_shared(key, place):
+        return True
+    if key.startswith("path:") and not is_host_path(key):
+        return has_own_data(locate_mount(project.record, key[5:]), project.manifest, kind, local)
+    return has_files(place.path)
+
+
+def observe_data(project: HostProject, keys: Iterable[str], *, has_run: bool = False) -> None:
+    """Note in the record, without saving it, where the data in use lies and whether there is any.
+
+    Only if its service ``has_run`` until now, it may have emptied the place itself.
+    """
+    record = project.record
+    for key in keys:
+        place = locate_data(project, key)
+        if is_anonymous(key) and place.path:
+            record["data"].setdefault(key, OWN)
+        is_lost = _find_loss(project, key, place, is_running=has_run)
+        if record["data"].get(key) != OWN or is_lost or not os.path.exists(place.path):
+            continue
+        details = record["details"].setdefault(key, {})
+        details["mount_point"], details["inode"] = find_mount(place.path)[0], os.stat(place.path).st_ino
+        if has_run or not details.get("had_data"):
+            details["had_data"] = _holds_data(project, key, place)
+        if is_anonymous(key):
+            details["volume"] = "" if place.obstacle else place.volume
+
+
+def inspect_data(
+    project: HostProject,
+    key: str,
+    kind: str = WRITABLE,
+    local: Mapping[str, str] | None = None,
+    *,
+    checks_seal: bool = True,
+) -> dict[str, object]:
+    """Return the fields of the tool's `DataState`. ``kind`` and ``local`` are as in `has_own_data`."""
+    place, own, strangers = locate_data(project, key), [], set()
+    for entry, mount in list_users(project, place):
+        if (get_label(entry, "project"), get_label(entry, "oneoff")) == (project.name, "False"):
+            own.append((get_label(entry, "service"), mount["Destination"], mount["RW"], _is_running(entry)))
+        elif mount["RW"] and _is_running(entry):
+            strangers.add(get_name(entry))
+    details, obstacle = project.record["details"].get(key, {}), place.obstacle
+    if strangers:
+        obstacle = f"{', '.join(sorted(strangers))} writes to it, too"
+    if shared := is_shared(key, place):
+        obstacle = "it is on a network file system"
+    seal, checksum = check_seal(project, key, place) if checks_seal or own else (TOUCHED, "")
+    return {
+        "exists": os.path.isdir(place.path) or os.path.isfile(place.path) or bool(place.obstacle),
+        "has_data": _holds_data(project, key, place, kind, local),
+        "obstacle": obstacle,
+        "path": place.path,
+        "volume": place.volume,
+        "is_named": details.get("is_named") or not ANONYMOUS_NAME.fullmatch(place.volume),
+        "is_shared": shared,
+        "is_mount_point": bool(place.path) and find_mount(place.path)[0] == place.path,
+        "loss": _find_loss(project, key, place, is_running=any(user[3] for user in own)),
+        "seal": seal,
+        "checksum": checksum,
+        "users": own,
+    }

@@ -1,0 +1,61 @@
+"""What `data` prints."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from rich.console import Group, RenderableType
+from rich.text import Text
+
+from overweave.core.printable import to_safe_line
+from overweave.projects.data.listing import (
+    IN_USE,
+    LEFT_BEHIND,
+    MISSING,
+    SET_ASIDE,
+    UNFINISHED,
+    UNKNOWN,
+    DataRow,
+)
+
+from .terminal import create_plain_table
+
+STYLES = {IN_USE: "", MISSING: "red", UNKNOWN: "red", UNFINISHED: "yellow"}
+
+
+def format_size(size: int | None) -> str:
+    if size is None:
+        return "-"
+    for unit, factor in (("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 20)):
+        if size >= factor:
+            return f"{size / factor:.1f} {unit}"
+    return f"{size >> 10} kB"
+
+
+def _name_data(row: DataRow) -> str:
+    """Return a volume's name, or else the path."""
+    kind, _, name = row.key.partition(":")
+    if kind == "path":
+        return row.path or name
+    volume = name if kind == "volume" else f"anonymous, at {name.partition(':')[2]}"
+    folder = row.path.rpartition("/")[2]
+    return f"{volume} ({folder.removeprefix('_data.')})" if folder.startswith("_data.") else volume
+
+
+def render_data(rows: Sequence[DataRow]) -> RenderableType:
+    if not rows:
+        return Text("no data: no project that `overweave up` has started has a volume or a writable path")
+    has_several = len({row.project for row in rows}) > 1
+    table = create_plain_table("service", "host", "data", "size", "state", overflow="fold")
+    for row in rows:
+        services = f"{row.project}/" * has_several + (", ".join(row.services) or "-")
+        cells = (services, row.host, _name_data(row), format_size(row.size), row.state)
+        table.add_row(*(Text(to_safe_line(cell)) for cell in cells), style=STYLES.get(row.state, "dim"))
+    return Group(table, *render_kept(rows))
+
+
+def render_kept(rows: Sequence[DataRow]) -> Iterator[Text]:
+    """Yield a line for each outdated copy that --prune leaves."""
+    for row in rows:
+        if row.kept_because and row.state in (LEFT_BEHIND, UNFINISHED, SET_ASIDE):
+            yield Text(to_safe_line(f"--prune keeps {_name_data(row)} on {row.host}: {row.kept_because}"))

@@ -1,0 +1,281 @@
+"""Finds the situation of each volume and folder under a new placement. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import field
+from typing import NamedTuple
+
+from overweave.agent.model.placement import ARRIVED, PARTIAL, UNTOUCHED, is_anonymous, is_host_path, is_within
+from overweave.core.frozen import frozen
+from overweave.core.grouping import group_by_key
+from overweave.projects.facts import States, find_placement
+from overweave.projects.model import Bundle, Storage
+
+from .copies import VALID_STATES, Copy, State, find_copies
+from .memory import Places, find_unused_copies, make_place, split_anonymous_key
+from .rules import Action, Answer, Found, Situation, choose_action, is_answered
+
+FOUND_BY_STATE = {State.OUTDATED: Found.OUTDATED, State.CHANGED: Found.CHANGED}
+
+
+class Namesake(NamedTuple):
+    """Another project that looks like this one, and those of its services that have data."""
+
+    project: str
+    services: Collection[str]
+
+
+@frozen
+class Case:
+    """What is asked of some data.
+
+    - ``key``: where its ``services`` will look for it; "" for nowhere.
+    - ``source_key``: where it has been. ``mounts`` are those by which the services had it, if that is
+      elsewhere.
+    - ``holders``: its valid copies, and ``leaving`` those of them that no service goes on with.
+    - ``arriving``: the copies on the hosts that get a service, and lack a valid one.
+    - ``spares``: the outdated copies on other hosts.
+    - ``other``: the other project, or the former services.
+    """
+
+    situation: Situation
+    services: tuple[str, ...]
+    key: str
+    source_key: str
+    holders: Sequence[Copy] = ()
+    leaving: Sequence[Copy] = ()
+    arriving: Sequence[Copy] = ()
+    spares: Sequence[Copy] = ()
+    mounts: Sequence[list[str]] = field(default_factory=list)
+    other: Sequence[str] = ()
+
+    def decide(self, answers: Collection[Answer]) -> dict[str, Action] | None:
+        """Return the action for each of the ``arriving`` hosts; None if the run is refused."""
+        if not self.arriving:
+            return {} if is_answered(self.situation, answers) else None
+        actions = {}
+        for copy in self.arriving:
+            action = choose_action(self.situation, self.describe(copy), answers, can_move=not self.obstacle)
+            if not action:
+                return None
+            actions[copy.host] = action
+        return actions
+
+    def describe(self, copy: Copy) -> Found:
+        if not copy.data.has_data:
+            return Found.NOTHING
+        for source in self.leaving:
+            if "" != copy.data.checksum == source.data.checksum and not source.data.is_being_written:
+                return Found.SAME
+        # A path of the host may be anybody's, whatever we have once done with it.
+        is_known = copy.data.seal == UNTOUCHED or copy.mark in (ARRIVED, PARTIAL) or copy.state is State.LOST
+        if copy.data.is_mount_point or copy.data.obstacle or (is_host_path(self.key) and not is_known):
+            return Found.FIXED
+        return FOUND_BY_STATE.get(copy.state, Found.FOREIGN)
+
+    @property
+    def obstacle(self) -> str:
+        """Why the data can't move; "" if it can."""
+        if len(self.leaving) != 1 or len(self.arriving) != 1:
+            return "data moves from one host to one that has no copy"
+        (source,), (target,) = self.leaving, self.arriving
+        if source.state not in (State.VALID, State.EMPTY) or not source.data.exists:
+            return "there is nothing to copy"
+        if source.host == target.host and _are_nested(source, target):
+            return "one folder lies in the other"
+        if source.host == target.host or self.key != self.source_key:
+            writers = {user.service for user in source.data.users if user.can_write}
+            if others := writers - {service for service, _ in self.mounts} - {*self.services}:
+                return f"{', '.join(sorted(others))} writes to it, too"
+        return source.data.obstacle or target.data.obstacle
+
+
+def _are_nested(one: Copy, other: Copy) -> bool:
+    paths = one.data.path, other.data.path
+    return all(paths) and (is_within(*paths) or is_within(*reversed(paths)))
+
+
+class CaseFinder:
+    """Lists the cases. ``storage`` is that of the user's files, with the anonymous volumes of its services.
+
+    ``places`` gets the unmarked copies that count as valid, and loses the mounts that need no case.
+    """
+
+    def __init__(
+        self,
+        bundle: Bundle,
+        states: States,
+        hosts: Mapping[str, Sequence[str]],
+        places: Places,
+        namesake: Namesake | None,
+    ) -> None:
+        self._bundle, self._states, self._hosts, self._places = bundle, states, hosts, places
+        self._namesake, self._placement = namesake, find_placement(states)
+        self.storage = dict(bundle.storage)
+        for key in filter(is_anonymous, places):
+            name, target = split_anonymous_key(key)
+            if (service := bundle.services.get(name)) and not service.get_mount_key(target):
+                self.storage[key] = Storage((name,), ((name, target),))
+
+    def list_cases(self) -> list[Case]:
+        cases = list(self._list_replacements())
+        replacing = {case.key for case in cases}
+        cases += (self._examine_data(key) for key in self.storage if key not in replacing)
+        cases += self._list_renamed_services()
+        for name in self._namesake.services if self._namesake else ():
+            if not any(name in case.services for case in cases if case.situation is Situation.OTHER_PROJECT):
+                cases += self._examine_unknown_volume(name)
+        return cases
+
+    def list_wanted_hosts(self, services: Collection[str]) -> list[str]:
+        return [host for host in self._states if any(host in self._hosts[name] for name in services)]
+
+    def _find_copies(self, key: str, *, is_writable: bool = True) -> dict[str, Copy]:
+        copies = find_copies(self._states, key, self._places[key], is_writable=is_writable)
+        name = split_anonymous_key(key)[0] if is_anonymous(key) and key in self.storage else ""
+        if name and self._bundle.services[name].replicas > 1:
+            for host, copy in copies.items():
+                if copy.state is State.VALID and (copy.data.is_named or not copy.data.users):
+                    data = copy.data._replace(loss="is one, and each replica needs its own", has_data=False)
+                    copies[host] = copy._replace(state=State.LOST, data=data)
+        return copies
+
+    def _examine_data(self, key: str) -> Case:
+        """Return the case of data that its services have had under the same key, or have not had at all."""
+        storage, place = self.storage[key], self._places[key]
+        place["hosts"] = place["hosts"] or find_unused_copies(self._states, key)
+        copies = self._find_copies(key, is_writable=storage.is_writable)
+        wanted = self.list_wanted_hosts(storage.services)
+        holders = [copy for copy in copies.values() if copy.state in VALID_STATES]
+        arriving = [copies[host] for host in wanted if copies[host].state not in (State.VALID, State.EMPTY)]
+        if all(copies[host].data.is_shared for host in wanted):
+            holders = [copy for copy in holders if copy.state is State.VALID and not copy.data.is_shared]
+            arriving = arriving if holders else []
+        leaving = [copy for copy in holders if copy.host not in wanted]
+        spares = [c for c in copies.values() if c.state in FOUND_BY_STATE and c.host not in wanted]
+        situation = _find_situation(holders, leaving, arriving, spares, is_writable=storage.is_writable)
+        other = []
+        if self._namesake and storage.writers.intersection(self._namesake.services) and not holders:
+            situation, other = Situation.OTHER_PROJECT, [self._namesake.project]
+        return Case(situation, storage.users, key, key, holders, leaving, arriving, spares, other=other)
+
+    def _examine_unknown_volume(self, name: str) -> Iterator[Case]:
+        """Yield the case of a namesake's service for which only the image can have declared a volume."""
+        assert self._namesake
+        if not any(name in storage.writers for storage in self.storage.values()):
+            arriving = [Copy(host, State.NOTHING) for host in self._hosts[name]]
+            yield Case(
+                Situation.OTHER_PROJECT, (name,), "", "", arriving=arriving, other=[self._namesake.project]
+            )
+
+    def _list_replacements(self) -> Iterator[Case]:
+        """Yield the cases of data that a service has had, and no longer mounts."""
+        paired: set[str] = set()
+        for key, place in list(self._places.items()):
+            holders = [copy for copy in self._find_copies(key).values() if copy.state in VALID_STATES]
+            has_data = any(copy.state is not State.EMPTY and not copy.data.is_shared for copy in holders)
+            for successor, pairs in group_by_key(self._list_successors(key)).items():
+                services, mounts = tuple(sorted({name for name, _ in pairs})), [m for _, m in pairs]
+                if not has_data or self._is_same_folder(holders, successor):
+                    place["mounts"] = [mount for mount in place["mounts"] if mount not in mounts]
+                    continue
+                if (
+                    not successor
+                    or successor in paired
+                    or self._places.setdefault(successor, make_place())["hosts"]
+                ):
+                    yield Case(Situation.DROPPED, services, "", key, holders, holders, mounts=mounts)
+                    continue
+                paired.add(successor)
+                if successor not in self.storage:
+                    self.storage[successor] = Storage(services, (split_anonymous_key(successor),))
+                services, copies = self.storage[successor].users, self._find_copies(successor)
+                arriving = [copies[host] for host in self.list_wanted_hosts(services)]
+                yield Case(
+                    Situation.RENAMED, services, successor, key, holders, holders, arriving, (), mounts
+                )
+
+    def _list_successors(self, key: str) -> Iterator[tuple[str, tuple[str, list[str]]]]:
+        """Yield the key that takes the place of some data ("" for none), with the service and its former
+        mount.
+
+        Of a service that the files no longer have, a new one with the same image or target takes the place.
+        """
+        place, bundle = self._places[key], self._bundle
+        users = self.storage[key].services if key in self.storage else ()
+        for name, target in place["mounts"]:
+            if name in bundle.services and name not in users:
+                if (successor := self._find_key_at(name, target)) or not users:
+                    yield successor, (name, [name, target])
+            elif name not in (*bundle.services, *bundle.inactive) and not users:
+                for new in filter(self._is_new, bundle.services):
+                    successor = self._find_key_at(new, target)
+                    if not successor and is_anonymous(key) and bundle.services[new].image == place["image"]:
+                        successor = f"anonymous:{new}:{target}"
+                    if successor:
+                        yield successor, (new, [name, target])
+        if not (place["mounts"] or users or self._placement["written"]):
+            # Of a project that is down, an earlier release has not recorded who mounted what.
+            for other, storage in bundle.storage.items():
+                is_fresh = not any(other in state.record["data"] for state in self._states.values())
+                for name in storage.writers.intersection(self._placement["stateful"]) if is_fresh else ():
+                    yield other, (name, [name, ""])
+
+    def _find_key_at(self, service: str, target: str) -> str:
+        found = (key for key, storage in self._bundle.storage.items() if (service, target) in storage.mounts)
+        return next(found, "")
+
+    def _is_new(self, service: str) -> bool:
+        """Return whether a service has not run on any data yet."""
+        mounts = (mount for place in self._places.values() if place["hosts"] for mount in place["mounts"])
+        has_containers = any(state.list_containers(service) for state in self._states.values())
+        has_run = has_containers and not any(place["replaces"] for place in self._places.values())
+        return not has_run and all(name != service for name, _ in mounts)
+
+    def _is_same_folder(self, holders: Sequence[Copy], key: str) -> bool:
+        """Return whether another key leads to the same data, as that of a folder around it does."""
+        for holder in holders:
+            data = self._states[holder.host].get_data(key) if holder.host in self._states else None
+            if not (data and data.has_data and _are_nested(holder, holder._replace(data=data))):
+                return False
+        return True
+
+    def _list_renamed_services(self) -> Iterator[Case]:
+        """Yield the cases in which a new service would write beside the container of one that is gone."""
+        known = {*self._bundle.services, *self._bundle.inactive}
+        for key, storage in self._bundle.storage.items():
+            for host in self.list_wanted_hosts(storage.writers):
+                state = self._states[host]
+                former = {user.service for user in state.get_data(key).users if user.can_write} - known
+                new = tuple(sorted(name for name in storage.writers if not state.list_containers(name)))
+                if former and new and state.get_data(key).has_data:
+                    holders = [Copy(host, State.VALID)]
+                    yield Case(Situation.RENAMED_SERVICE, new, key, key, holders, other=sorted(former))
+
+
+def _find_situation(
+    holders: Sequence[Copy],
+    leaving: Sequence[Copy],
+    arriving: Sequence[Copy],
+    spares: Sequence[Copy],
+    *,
+    is_writable: bool,
+) -> Situation:
+    valid = {copy.state for copy in holders}
+    leaves_data = any(copy.state is not State.EMPTY for copy in leaving)
+    if not arriving:
+        return Situation.FEWER_HOSTS if leaves_data else Situation.FINE
+    if State.AWAY in valid:
+        return Situation.AWAY
+    if State.LOST in valid:
+        return Situation.LOST
+    if leaves_data:
+        return Situation.STAYS_BEHIND
+    if not is_writable:
+        return Situation.FINE
+    if State.VALID in valid:
+        return Situation.SECOND_HOST
+    if any(copy.state in FOUND_BY_STATE for copy in arriving) or (spares and not holders):
+        return Situation.OUTDATED
+    return Situation.FINE

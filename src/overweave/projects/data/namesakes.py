@@ -1,0 +1,45 @@
+"""Finds the project that a new one may be under another name, as after a clone into another folder. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from overweave.agent.model.placement import is_host_path
+from overweave.projects.facts import States, find_placement
+from overweave.projects.model import Bundle
+
+from .cases import Namesake
+
+
+def find_namesake(bundle: Bundle, others: Mapping[str, States]) -> Namesake | None:
+    """Return the first project that has most services in common with this one, and data in some of those."""
+    for project, states in others.items():
+        placement = find_placement(states)
+        containers = [container for state in states.values() for container in state.containers]
+        services = {*placement["services"], *(container.service for container in containers)}
+        if 2 * len(services & bundle.services.keys()) <= len(services | bundle.services.keys()):
+            continue
+        images = {container.service: container.image for container in containers if container.has_volume}
+        if not placement["written"]:
+            images = dict.fromkeys(placement["stateful"], "") | images
+        for key, place in placement["data"].items():
+            # A mounted folder often has only code.
+            is_seen = any(state.record["details"].get(key, {}).get("had_data") for state in states.values())
+            if place["hosts"] and (is_seen or not key.startswith("path:") or is_host_path(key)):
+                images |= {name: place["image"] for name, _ in place["mounts"][:1]}
+        if same := [name for name in images if _has_image(bundle, name, images[name], project)]:
+            return Namesake(project, sorted(same))
+    return None
+
+
+def _has_image(bundle: Bundle, name: str, image: str, project: str) -> bool:
+    """Return whether a service has any version of another project's image, or that one is unknown."""
+    if name not in bundle.services:
+        return False
+    if not image or image.startswith("sha256:") or image == f"{project}-{name}".lower():
+        return True
+    return _get_repository(image) == _get_repository(bundle.services[name].image)
+
+
+def _get_repository(image: str) -> str:
+    return image.partition("@")[0].rpartition("/")[2].partition(":")[0]

@@ -1,0 +1,142 @@
+"""The steps that copy a project's data, and that record where it is."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from copy import deepcopy
+from dataclasses import field
+
+from overweave.agent.model.placement import OWN, Placement, is_anonymous
+from overweave.agent.project.frames import ANSWER, NEED
+from overweave.core.frozen import frozen
+from overweave.core.protocols import Activity
+from overweave.projects.facts import survey_host
+from overweave.projects.steps import ProjectStep, explain_failure
+from overweave.remote.steps.context import StepContext
+
+from .copies import describe_data
+from .memory import make_place, split_anonymous_key
+from .plan import Move
+
+
+@frozen
+class CheckRoom(ProjectStep):
+    moves: Sequence[Move]
+    paths: Mapping[str, object]
+    """The ``folder`` and ``pins`` of each host, which may not be recorded yet."""
+
+    def __str__(self) -> str:
+        return "check that the data fits"
+
+    def run(self, context: StepContext) -> None:
+        sizes = {
+            move.key: self.project.call(
+                context, move.source, "measure_data", key=move.source_key, paths=self.paths[move.source]
+            )
+            for move in self.moves
+        }
+        with explain_failure("nothing was stopped. Make room there; `overweave data` lists outdated copies"):
+            self._call(context, "require_room", sizes=sizes, paths=self.paths[self.host])
+
+
+@frozen
+class CopyData(ProjectStep):
+    """``labels`` are those of a new volume, if the source's don't fit."""
+
+    move: Move
+    labels: Mapping[str, str] | None
+
+    def __str__(self) -> str:
+        move = self.move
+        into = f" into {describe_data(move.key)}" if move.key != move.source_key else ""
+        return f"copy and verify {describe_data(move.source_key)} from {move.source}{into}"
+
+    def run(self, context: StepContext) -> None:
+        move, project = self.move, self.project
+        with (
+            explain_failure(f"the data is whole on {move.source}"),
+            project.open(context, move.source, "send_data", key=move.source_key) as sender,
+            project.open(context, self.host, "receive_data", key=move.key, labels=self.labels) as receiver,
+        ):
+            receiver.send(NEED, head := sender.expect(NEED))
+            receiver.send_streams([sender.read_chunks()], describe_data(move.source_key), head["size"])
+            context.progress(self.host, Activity("comparing the copy with its source"))
+            receiver.send(ANSWER, sent := sender.expect(ANSWER))
+            receiver.expect(ANSWER)
+        project.call(context, move.source, "seal_data", key=move.source_key, seal=sent["seal"])
+
+
+@frozen
+class RenewPlace(ProjectStep):
+    key: str
+    sets_aside: bool
+
+    def __str__(self) -> str:
+        if self.sets_aside:
+            return f"start {describe_data(self.key)} afresh, and set aside what it has"
+        return f"use the data that is in {describe_data(self.key)}"
+
+    def run(self, context: StepContext) -> None:
+        self._call(context, "renew_place", key=self.key, sets_aside=self.sets_aside)
+
+
+@frozen
+class LeaveData(ProjectStep):
+    keys: Sequence[str]
+
+    def __str__(self) -> str:
+        return f"mark {', '.join(map(describe_data, self.keys))} as outdated"
+
+    def run(self, context: StepContext) -> None:
+        self._call(context, "leave_data", keys=self.keys)
+
+
+@frozen
+class RememberData(ProjectStep):
+    """Give all hosts the ``settled`` placement, with the volumes that images have declared on the
+    ``starting`` hosts, unless that is the ``recorded`` one. ``images`` has each service's."""
+
+    recorded: Placement = field(repr=False)
+    settled: Placement = field(repr=False)
+    starting: Sequence[str]
+    images: Mapping[str, str]
+
+    def __str__(self) -> str:
+        return f"tell all hosts where the data of {self.project.name} is"
+
+    def run(self, context: StepContext) -> None:
+        placement = deepcopy(self.settled)
+        surveys = context.each(self.starting, lambda host: survey_host(context, host)[self.project.name])
+        for host, state in surveys.items():
+            for key in (
+                key for key, mark in state.record["data"].items() if mark == OWN and is_anonymous(key)
+            ):
+                name, target = split_anonymous_key(key)
+                if (
+                    name in self.images
+                    and host in placement["services"][name]
+                    and key not in self.settled["data"]
+                ):
+                    place = placement["data"].setdefault(key, make_place([(name, target)], self.images[name]))
+                    place["hosts"] = sorted([*place["hosts"], host])
+        if placement != self.recorded:
+            placement |= {"serial": placement["serial"] + 1, "written": time.time()}
+            fields = {"placement": placement}
+            context.each(
+                context.writers, lambda h: self.project.call(context, h, "update_record", fields=fields)
+            )
+
+
+@frozen
+class RemoveCopy(ProjectStep):
+    destructive = True
+
+    key: str
+    path: str
+
+    def __str__(self) -> str:
+        return f"remove {self.path}"
+
+    def run(self, context: StepContext) -> None:
+        self._call(context, "remove_copy", key=self.key, path=self.path)

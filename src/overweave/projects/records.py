@@ -1,0 +1,124 @@
+"""Plans what the hosts record of a project. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from copy import deepcopy
+from typing import Any
+
+from overweave.agent.model.placement import ARRIVED, LEFT, OWN, CopyDetails, Placement
+from overweave.core.grouping import group_by_key
+from overweave.remote.steps import Stage
+
+from .data.plan import DataPlan
+from .data.steps import LeaveData, RememberData
+from .facts import HostState, States, find_placement
+from .model import JOB_CONDITION, Bundle
+from .steps import RecordPlacement
+
+
+def make_placement(
+    bundle: Bundle,
+    states: States,
+    hosts: Mapping[str, Sequence[str]],
+    data: DataPlan,
+    *,
+    now: float,
+    removed: Collection[tuple[str, str]],
+    removes_orphans: bool,
+) -> Placement:
+    """Return the new placement. A service that these files lack stays in it for as long as it has a
+    container, unless that is ``removed`` from its host."""
+    last, orphans = find_placement(states), {}
+    for name in () if removes_orphans else last["services"].keys() - hosts.keys():
+        present = (host for host in last["services"][name] if (host, name) not in removed)
+        if kept := [host for host in present if host not in states or states[host].list_containers(name)]:
+            orphans[name] = kept
+    jobs = {name for name, service in bundle.services.items() if not service.replicas}
+    stateful = {
+        name for storage in bundle.storage.values() if storage.is_writable for name in storage.services
+    }
+    placement = Placement(
+        serial=last["serial"],
+        written=last["written"] or now,
+        services={name: sorted(found) for name, found in (*hosts.items(), *sorted(orphans.items()))},
+        jobs=sorted(jobs | bundle.find_awaited(JOB_CONDITION) | (orphans.keys() & last["jobs"])),
+        stateful=sorted(stateful | (orphans.keys() & last["stateful"])),
+        fleet_socket=sorted({*(bundle.fleet_socket or ()), *(orphans.keys() & last["fleet_socket"])}),
+        is_down=False,
+        data=data.places,
+    )
+    if any(state.record["placement"] != placement for state in states.values()):
+        placement |= {"serial": placement["serial"] + 1, "written": now}
+    return placement
+
+
+def plan_records(
+    bundle: Bundle,
+    states: States,
+    placement: Placement,
+    data: DataPlan,
+    kept_images: Mapping[str, Mapping[str, list[str]]],
+) -> Iterator[Stage]:
+    """Yield the stages that record the placement. A later run holds the hosts' marks against it, and takes a
+    host without a record for one that was reinstalled, so those come first."""
+    first, second = [], []
+    for host, state in states.items():
+        record, is_holder = state.record, any(host in (*p["hosts"], *p["next"]) for p in data.places.values())
+        own = {
+            "host": host,
+            "folder": record["folder"],
+            "pins": record["pins"],
+            **_correct_marks(host, state, data),
+        }
+        if own["data"] != record["data"] or (is_holder and not state.has_record):
+            first.append(RecordPlacement(host, "it has data of the project", bundle.remote, own))
+        own |= {
+            "placement": placement,
+            "kept_images": kept_images[host],
+            "started": _add_variables(bundle, state),
+        }
+        if state.has_new_facts or any(value != dict(record)[name] for name, value in own.items()):
+            second.append(RecordPlacement(host, "`check` and later runs go by it", bundle.remote, own))
+    yield Stage("placement", tuple(first))
+    yield Stage("placement", tuple(second))
+
+
+def _correct_marks(host: str, state: HostState, data: DataPlan) -> dict[str, Any]:
+    """Return the host's marks and details, with what the other hosts know of its copies."""
+    marks, details = dict(state.record["data"]), deepcopy(state.record["details"])
+    finished = {move.key for move in data.moves if move.target == host and move.is_there}
+    for key, place in data.places.items():
+        found = state.get_data(key)
+        if host not in place["hosts"]:
+            is_void = host in place["next"] or (host in place["outdated"] and not found.is_being_written)
+            if is_void and key not in finished and marks.get(key) in (OWN, ARRIVED):
+                marks[key] = LEFT
+        elif (host, key) in data.wiped:
+            marks[key], details[key] = OWN, CopyDetails(had_data=True, inode=-1)
+    return {"data": marks, "details": details}
+
+
+def _add_variables(bundle: Bundle, state: HostState) -> dict[str, Any]:
+    """Return what the services were started with, and the present variables of those that don't change."""
+    started = deepcopy(state.record["started"])
+    for name, last in started.items():
+        if (service := bundle.services.get(name)) and service.settings == last["settings"]:
+            last["variables"] = bundle.digest_variables(name)
+    return started
+
+
+def plan_settlement(
+    bundle: Bundle, placement: Placement, data: DataPlan, starting: Sequence[str], host: str
+) -> Iterator[Stage]:
+    """Yield the stages that make the run's changes to data final. The last one is listed under ``host``."""
+    why = "its service has started elsewhere, or without it"
+    yield Stage(
+        "records",
+        tuple(LeaveData(at, why, bundle.remote, keys) for at, keys in group_by_key(data.left).items()),
+    )
+    if starting or data.settled != data.places:
+        images = {name: service.image for name, service in bundle.services.items()}
+        settled = placement | {"data": data.settled}
+        step = RememberData(host, "a host may get lost", bundle.remote, placement, settled, starting, images)
+        yield Stage("records", (step,))

@@ -1,0 +1,149 @@
+"""Hosts that are mount namespaces with temporary folders, and that run the real program for projects."""
+
+from __future__ import annotations
+
+import json
+import os
+import socketserver
+import subprocess
+import sys
+import threading
+from pathlib import Path
+
+from tests.kernel.project_fleet.engine import DockerError, Engine
+
+from overweave.core.command import CommandResult
+
+FOLDERS = ("/srv", "/mnt")
+KEEPER = 'for folder in /srv /mnt /run; do mount -t tmpfs none "$folder"; done; echo; exec cat'
+DOCKER = """\
+#!/bin/bash
+exec 3<>/dev/tcp/127.0.0.1/PORT
+[ "$1" != load ] || set -- "$@" "$(cat)"
+IFS=$'\\t'
+echo "$PWD$IFS$*" >&3
+read -r status <&3
+read -r -d '' output <&3
+[ "$status" = 0 ] || exec >&2
+echo -n "$output"
+exit "$status"
+"""
+
+
+class ApiHandler(socketserver.StreamRequestHandler):
+    def handle(self):
+        while line := self.rfile.readline():
+            if line.startswith(b"GET "):
+                answer = self.server.host.engine.answer(line.split()[1].decode())
+                body = json.dumps(answer)
+                head = f"HTTP/1.1 {404 if answer is None else 200} -\r\nContent-Length: {len(body)}"
+                self.wfile.write(f"{head}\r\n\r\n{body}".encode())
+
+
+class CommandHandler(socketserver.StreamRequestHandler):
+    def handle(self):
+        try:
+            answer = "0\n" + self.server.host.engine.run(*self.rfile.readline().decode()[:-1].split("\t"))
+        except DockerError as e:
+            answer = f"1\n{e}"
+        self.wfile.write(answer.encode())
+
+
+class Program:
+    """The stream to a program on a host. The host's ``on_send`` may change what is sent, or raise."""
+
+    def __init__(self, host, process):
+        self.host, self.process = host, process
+
+    def sendall(self, data):
+        try:
+            data = self.host.on_send(data)
+        except Exception:
+            if self.host.kills_programs:
+                self.process.kill()
+            self.close()
+            raise
+        self.process.stdin.write(data)
+        self.process.stdin.flush()
+
+    def recv(self, size):
+        return os.read(self.process.stdout.fileno(), size)
+
+    def close(self):
+        """End the connection, and wait until the program has ended its step."""
+        self.process.stdout.close()
+        try:
+            self.process.stdin.close()
+        finally:
+            self.process.wait()
+
+
+class Host:
+    def __init__(self, name):
+        self.name, self.on_send, self.kills_programs = name, lambda data: data, False
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        self._keeper = subprocess.Popen(
+            ("unshare", "--mount", "sh", "-ec", KEEPER), env={"PATH": os.defpath}, **pipes
+        )
+        assert self._keeper.stdout.readline()
+        self.root, self._programs, self._answers = Path(f"/proc/{self._keeper.pid}/root"), [], {}
+        self.engine = Engine(name, self.root)
+        api = socketserver.ThreadingUnixStreamServer(f"{self.root}/run/docker.sock", ApiHandler)
+        commands = socketserver.TCPServer(("127.0.0.1", 0), CommandHandler)
+        self._servers = api, commands
+        for server in self._servers:
+            server.host, server.daemon_threads = self, True
+            threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        (programs := self.root / "run/bin").mkdir()
+        for program in ("docker", "dockerd"):
+            (programs / program).write_text(DOCKER.replace("PORT", str(commands.server_address[1])))
+            (programs / program).chmod(0o755)
+        (programs / "python3.8").symlink_to(os.path.realpath(sys.executable))
+        (programs / "systemctl").symlink_to("/bin/true")
+
+    def _open(self, words, **streams):
+        command = ("nsenter", f"--mount=/proc/{self._keeper.pid}/ns/mnt", *words)
+        return subprocess.Popen(
+            command, env={"PATH": "/run/bin:/usr/bin:/bin"}, stdout=subprocess.PIPE, **streams
+        )
+
+    def do(self, script):
+        with self._open(("sh", "-ec", script)) as process:
+            assert process.wait() == 0, script
+
+    def ask(self, *queries):
+        """Answer questions whose answers don't change, such as that for Compose's version."""
+        for query in (query for query in queries if query.words not in self._answers):
+            with self._open(query.words) as process:
+                output = process.stdout.read().decode()
+            self._answers[query.words] = CommandResult(query, process.returncode, output, "")
+        return [self._answers[query.words] for query in queries]
+
+    def start(self, query):
+        self._programs.append(program := Program(self, self._open(query.words, stdin=subprocess.PIPE)))
+        program.process.stdin.write(query.stdin)
+        return program
+
+    def wipe(self):
+        """Reinstall the host."""
+        self.do("umount /mnt/pg /srv/docker 2> /dev/null || :; find /srv /mnt -mindepth 1 -delete")
+        on_start, self.engine = self.engine.on_start, Engine(self.name, self.root)
+        self.engine.on_start = on_start
+
+    def read_files(self, *tops):
+        """Return the text of each file below these paths, or else of all that users care about, by path."""
+        texts = {}
+        for top in tops or FOLDERS:
+            for folder, _, names in os.walk(f"{self.root}{top}"):
+                for name in names if "/.state" not in folder else ():
+                    texts[f"{folder}/{name}".removeprefix(str(self.root))] = Path(folder, name).read_text()
+        return texts
+
+    def close(self):
+        for program in self._programs:
+            program.process.kill()
+            program.process.wait()
+        for server in self._servers:
+            server.shutdown()
+            server.server_close()
+        self._keeper.communicate()

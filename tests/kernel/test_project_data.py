@@ -1,0 +1,300 @@
+"""`up` and a project's data, with the real planner and the hosts' real program on temporary folders."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+from tests.kernel.project_fleet import tool
+from tests.kernel.project_fleet.history import open_hosts, run_history, write_project
+from tests.lab.test_released import extract_release
+
+from overweave.agent.project.frames import DATA
+from overweave.core.errors import Interrupted, OverweaveError
+from overweave.projects.data.listing import plan_pruning
+
+pytestmark = pytest.mark.kernel
+SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "12"))
+
+
+@pytest.fixture(scope="module")
+def hosts():
+    with open_hosts() as opened:
+        yield opened
+
+
+@pytest.fixture(autouse=True)
+def _hide_compose(hosts, monkeypatch):
+    monkeypatch.setenv("PATH", "/nonexistent")
+
+
+class Shop:
+    """A project whose database has written one row on host c."""
+
+    def __init__(self, hosts, folder):
+        self.hosts, self.folder, (self.a, self.b, self.c) = hosts, folder, hosts
+        for host in hosts:
+            host.wipe()
+            host.engine.on_start, host.kills_programs = lambda container: None, False
+
+    def start(self, mount="data:/data", **more):
+        write_project(self.folder, mount=mount, **more)
+        self.c.engine.on_start = lambda container: self.write(self.c, "row")
+        self.up("--place=db=c")
+        self.c.engine.on_start = lambda container: None
+        return self
+
+    def find(self, host, service="db"):
+        return next(container for container in host.engine.containers if container.service == service)
+
+    def write(self, host, name, text="text"):
+        host.engine.locate(f"{self.find(host).mounts[0]['Source']}/{name}").write_text(text)
+
+    def list_databases(self):
+        """Return the names of the files that the database sees, by each host on which it runs."""
+        return {
+            host.name: sorted(map(os.path.basename, host.read_files(container.mounts[0]["Source"])))
+            for host in self.hosts
+            for container in host.engine.containers
+            if container.is_running and container.service != "web"
+        }
+
+    def plan(self, command="", hosts=None, **more):
+        return tool.plan_words(hosts or self.hosts, self.folder, command, **more)
+
+    def up(self, command="", hosts=None, **more):
+        tool.run_steps(hosts or self.hosts, self.plan(command, hosts, **more).plan.steps)
+
+    def interrupt(self, command, at, messages=0):
+        steps = self.plan(command).plan.steps
+        index = next(index for index, step in enumerate(steps) if str(step).startswith(at))
+        with pytest.raises(Interrupted):
+            tool.run_steps(self.hosts, steps, (index, messages))
+
+    def refuse(self, command="", hosts=None):
+        with pytest.raises(OverweaveError) as raised:
+            self.plan(command, hosts)
+        assert raised.value.exit_code == 4
+        return str(raised.value)
+
+    def list_states(self):
+        return sorted(
+            (row.host, row.state) for row in tool.list_data_rows(self.hosts) if row.key != "path:www"
+        )
+
+
+@pytest.fixture
+def shop(hosts, tmp_path):
+    return Shop(hosts, tmp_path / "shop")
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_no_history_loses_a_byte_or_starts_a_service_without_its_data(hosts, seed):
+    history = run_history(hosts, seed, 30)
+    assert not history.broken, "\n".join(history.log)
+
+
+@pytest.mark.long
+def test_histories_find_the_three_losses_of_the_release(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", os.defpath)
+    environment = extract_release("91e414cd", tmp_path)["environment"]
+    command = (sys.executable, "-m", "tests.kernel.project_fleet.history", "60")
+    found = subprocess.check_output(command, env=environment, text=True)
+    assert [kind for kind in ("restored", "adopted", "upload") if f"lost {kind}" not in found] == []
+
+
+def test_copy_with_a_wrong_checksum_is_refused_and_the_way_back_is_open(shop):
+    shop.start().write(shop.c, "row", "original")
+    shop.b.on_send = lambda data: (
+        data.replace(b"original", b"0riginal") if data.startswith(DATA.encode()) else data
+    )
+    with pytest.raises(OverweaveError, match="differs from its source"):
+        shop.up("--place=db=b --move-data")
+    shop.b.on_send = lambda data: data
+    assert shop.b.read_files("/srv/docker") == {}
+    shop.up("--place=db=c")
+    assert shop.list_databases() == {"c": ["row"]}
+
+
+def test_full_disk_is_found_before_the_stop_also_after_an_interrupted_move(shop):
+    shop.b.do("mkdir /srv/docker; mount -t tmpfs -o size=1m none /srv/docker")
+    shop.start().interrupt("--place=db=b --move-data", "remove db")
+    shop.up("--place=db=c")
+    shop.write(shop.c, "large", "x" * (2 << 20))
+    with pytest.raises(OverweaveError, match="the data needs 2 MB"):
+        shop.up("--place=db=b --move-data")
+    assert shop.list_databases() == {"c": ["large", "row"]}
+
+
+def test_disk_that_fills_during_the_copy_is_left_as_it_was(shop):
+    shop.b.do("mkdir /srv/docker; mount -t tmpfs -o size=1m none /srv/docker")
+    steps = shop.start().plan("--place=db=b --move-data").plan.steps
+    tool.run_steps(shop.hosts, steps[: (stop := [*map(str, steps)].index("stop db"))])
+    shop.write(shop.c, "large", "x" * (2 << 20))
+    with pytest.raises(OverweaveError, match=r"No space left|Wrote only"):
+        tool.run_steps(shop.hosts, steps[stop:])
+    assert shop.b.read_files("/srv/docker") == {}
+    shop.up("--place=db=c")
+    assert shop.list_databases() == {"c": ["large", "row"]}
+
+
+def test_data_moves_between_disks_and_is_missed_when_its_disk_is_not_mounted(shop):
+    for host in (shop.b, shop.c):
+        host.do("mkdir /mnt/pg; mount -t tmpfs none /mnt/pg; mkdir /mnt/pg/lost+found")
+    shop.c.do("chown 70 /mnt/pg; chmod 700 /mnt/pg")
+    shop.start("/mnt/pg:/data").up("--place=db=b --move-data=db")
+    shop.b.do('[ "$(stat -c %u:%a /mnt/pg) $(ls -A /mnt/pg | xargs)" = "70:700 lost+found row" ]')
+    shop.b.do("umount /mnt/pg; touch /mnt/pg/initialized-after-a-reboot")
+    assert "is on a disk that is not mounted at /mnt/pg" in shop.refuse()
+
+
+def test_files_that_were_moved_by_hand_after_an_interruption_are_used_only_on_request(shop):
+    shop.start("/mnt/pg:/data").interrupt("--place=db=b --move-data", "copy and verify", 4)
+    shop.c.do("rm /mnt/pg/row")
+    shop.b.do("mkdir -p /mnt/pg; echo text > /mnt/pg/row")
+    assert "`--use-data db` goes on with the copy on b" in shop.refuse("--place=db=b")
+    shop.up("--place=db=b --use-data=db")
+    assert shop.list_databases() == {"b": ["row"]}
+
+
+def test_way_back_is_open_until_the_service_has_run_and_a_finished_copy_is_not_repeated(shop):
+    shop.start().b.engine.fails_to_start = True
+    with pytest.raises(OverweaveError, match="can't start db"):
+        shop.up("--place=db=b --move-data")
+    assert shop.list_states() == [("b", "unfinished"), ("c", "in use")]
+    assert not [step for step in shop.plan("--place=db=b").plan.steps if "copy and verify" in str(step)]
+    shop.up("--place=db=c")
+    assert shop.list_databases() == {"c": ["row"]}
+
+
+def test_leave_data_covers_only_the_placed_service_and_no_restored_backup(shop):
+    shop.start().up("--place=db=b --move-data")
+    assert "would stay behind on b" in shop.refuse("--place=web=b --leave-data --inventory-place=db=c")
+    shop.c.do("touch /srv/docker/volumes/shop_data/_data/backup")
+    others = [shop.a, shop.c]
+    assert "somebody has changed or restored" in shop.refuse("--place=db=c --leave-data", others)
+    shop.up("--place=db=c --use-data=db", others)
+    shop.up()
+    assert shop.list_databases() == {"c": ["backup", "row"]}
+
+
+def test_second_host_needs_an_option_or_the_inventory_key(shop):
+    assert "b would serve a separate copy" in shop.start().refuse("--place=db=b,c --move-data")
+    shop.up("--place=db=b,c", separate=("db",))
+    shop.up()
+    assert shop.list_databases() == {"b": [], "c": ["row"]}
+
+
+@pytest.mark.parametrize(
+    ("script", "message"),
+    [("", "so are the project's records"), ("rm -r /mnt/pg", "is gone"), ("rm /mnt/pg/row", "is empty")],
+)
+def test_vanished_data_is_refused_and_keeps_outdated_copies_from_pruning(shop, script, message):
+    shop.start("/mnt/pg:/data").up("--place=db=b --move-data")
+    shop.find(shop.b).is_running = False
+    if script:
+        shop.b.do(script)
+    else:
+        shop.b.wipe()
+    assert message in shop.refuse()
+    assert (shop.list_states(), plan_pruning(tool.list_data_rows(shop.hosts)).steps) == (
+        [("b", "missing"), ("c", "left behind")],
+        (),
+    )
+    shop.up("--start-empty=db")
+    assert shop.list_databases() == {"b": []}
+
+
+def test_running_service_may_empty_its_own_folder(shop):
+    shop.start("/mnt/pg:/data").c.do("rm /mnt/pg/row")
+    tool.run_steps(shop.hosts, tool.list_down_steps(shop.hosts))
+    shop.up()
+    assert shop.list_databases() == {"c": []}
+
+
+def test_subset_of_the_hosts_neither_removes_the_volumes_nor_starts_a_twin(shop):
+    others = shop.start().hosts[:2]
+    with pytest.raises(OverweaveError, match="--volumes needs all its hosts"):
+        tool.list_down_steps(others, volumes=True)
+    tool.run_steps(others, tool.list_down_steps(others))
+    assert "which is not among these hosts" in shop.refuse("", others)
+
+
+def test_anonymous_volume_outlasts_down(shop):
+    tool.run_steps(shop.hosts, tool.list_down_steps(shop.start("").hosts))
+    shop.up()
+    assert shop.list_databases() == {"c": ["row"]}
+    tool.run_steps(shop.hosts, tool.list_down_steps(shop.hosts, volumes=True))
+    assert shop.c.engine.volumes == {}
+
+
+@pytest.mark.parametrize(
+    ("before", "service", "after"),
+    [
+        ("data:/data", "db", "other:/data"),
+        ("", "db", "data:/data"),
+        ("", "pg", ""),
+        ("data:/data", "pg", "./pg:/data"),
+    ],
+)
+def test_renamed_volume_gets_its_data_only_on_request(shop, before, service, after):
+    write_project(shop.start(before).folder, service, after)
+    assert f"`--move-data {service}`" in shop.refuse()
+    shop.up(f"--move-data={service} --place={service}=c")
+    assert (shop.list_databases(), len(shop.c.engine.containers)) == ({"c": ["row"]}, 1)
+
+
+def test_renamed_service_does_not_write_beside_its_former_self(shop):
+    write_project(shop.start().folder, "pg")
+    assert "beside db, which the files no longer have" in shop.refuse()
+    shop.up("--use-data=pg")
+    assert [container.service for container in shop.c.engine.containers] == ["pg"]
+
+
+def test_older_checkout_leaves_a_service_in_the_placement(shop):
+    (shop.start().folder / "compose.yaml").write_text(
+        "services: {web: {image: web, volumes: ['./www:/www']}}"
+    )
+    shop.up()
+    write_project(shop.folder)
+    assert "placed on c, which is not among" in shop.refuse("", shop.hosts[:2])
+
+
+def test_clone_in_another_folder_is_not_started_as_a_second_project(shop):
+    shop.folder = shop.start().folder.rename(shop.folder.with_name("clone"))
+    assert "`--project shop` updates that project instead" in shop.refuse()
+    shop.up("--start-empty=db")
+
+
+def test_plan_names_the_last_deployment_and_the_variables_that_change(shop):
+    shop.start(environment={"PASSWORD": "production", "SAME": "1"})
+    write_project(shop.folder, environment={"PASSWORD": "staging", "SAME": "1", "DEBUG": "1"})
+    assert shop.plan().projects[0].notes == []
+    (planned,) = shop.plan(who="colleague").projects
+    assert planned.variables == ["DEBUG", "PASSWORD"]
+    assert planned.notes[0].endswith(f"UTC by ops from {shop.folder}")
+
+
+def test_moved_service_keeps_its_image_until_a_pull(shop):
+    shop.b.engine.images["db-volume"] = "sha256:newer"
+    running = shop.start().find(shop.c).image_id
+    for command in ("--place=db=b --move-data", ""):
+        shop.up(command)
+        assert (shop.find(shop.b).image_id, shop.b.engine.images["db-volume"]) == (running, "sha256:newer")
+    shop.up("--pull")
+    assert shop.find(shop.b).config["image"] == "db-volume"
+
+
+def test_pruning_removes_outdated_copies_and_no_changed_one(shop):
+    shop.start()
+    for host in "bca":
+        shop.up(f"--place=db={host} --move-data")
+    shop.b.do("touch /srv/docker/volumes/shop_data/_data/backup")
+    assert shop.list_states() == [
+        ("a", "in use"),
+        ("b", "left behind"),
+        ("c", "left behind"),
+        ("c", "set aside"),
+    ]
+    tool.run_steps(shop.hosts, plan_pruning(tool.list_data_rows(shop.hosts)).steps)
+    assert (shop.list_states(), shop.c.engine.volumes) == ([("a", "in use"), ("b", "left behind")], {})
