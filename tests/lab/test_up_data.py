@@ -245,3 +245,13 @@ def test_saved_inventory_pins_the_name_and_a_clone_is_recognized(hosts, create_p
             clone.type("up").ok().out.replace("\n/", " /"),
         )
         assert "`--project app`" in clone.up().said
+
+
+def test_hosts_that_never_had_the_project_do_not_start_it_a_second_time(hosts, create_project):
+    solo = create_project("solo", {"compose.yaml": DATABASE.replace("SOURCE", "data")})
+    hosts.run("deploy-overlay", *solo.hosts, "--backend=routed", "--yes").ok()
+    a, b, c = (host.address for host in hosts.hosts)
+    assert f"may have data on the fleet's other hosts: {a}" in solo.type("up", "-H", c, "--yes").said
+    solo.type("up", "-H", c, "--yes", "--start-empty", "db").ok()
+    refused = solo.type("up", "-H", f"{a},{b}", "--yes")
+    assert (refused.status, list(solo.list_containers())) == (4, ["db@3"])

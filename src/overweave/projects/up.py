@@ -12,9 +12,11 @@ from overweave.core.errors import OverweaveError, Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
+from overweave.core.wording import join_first_items
 from overweave.hosts.deployment import deploy_all_networks
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.engines.images import require_step_archives
+from overweave.overlay.interface.lookup import describe_control_plane
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done
@@ -31,6 +33,7 @@ from .compose_program import (
     gather_compose,
 )
 from .data.cases import Namesake
+from .data.choices import Choices
 from .data.namesakes import find_namesake
 from .data.stranded import Stranded, find_stranded
 from .facts import DataState, HostState, States, find_placement, group_by_project, survey_host
@@ -48,12 +51,26 @@ class UpPlan:
 
     - ``adopts``: some project has containers, and no record.
     - ``is_complete``: every host could say what it has. One without Docker or Python gets them first.
+    - ``unheard_of``: the services with a place for data, of projects that these hosts don't know. The user
+      has not said that they may start empty.
     """
 
     projects: Sequence[ProjectPlan]
     plan: Plan
     adopts: bool
     is_complete: bool
+    unheard_of: Sequence[str]
+
+    def require_whole_fleet(self, facts: FleetFacts) -> None:
+        """Raise `Refused` if a project that seems new may run on hosts that the user has not named."""
+        if self.unheard_of and self.is_complete and (others := describe_control_plane(facts).unnamed_engines):
+            options = " ".join(f"--start-empty {name}" for name in self.unheard_of)
+            raise Refused(
+                f"{', '.join(self.unheard_of)} would start anew, and may have data on the fleet's other "
+                f"hosts: "
+                f"{join_first_items(others, 5)}",
+                hint=f"name all hosts; or `{options}` if the project is new",
+            )
 
     def list_stranded(self, done: Done) -> list[Stranded]:
         return [
@@ -76,13 +93,16 @@ def plan_up(
     compose, installs = gather_compose(session), session.wanted.install_docker
     engines = [host for host, found in compose.items() if found.has_docker]
     old = [host for host in engines if compose[host].is_before(FIRST_WITH_STABLE_HASH)]
-    projects, all_states = [], list[HostState]()
+    projects, all_states, unheard_of = [], list[HostState](), list[str]()
     for bundle in bundles:
         states = _gather_states(session, bundle, engines, wishes[bundle.name])
         bundle = give_fleet_socket(bundle, find_placement(states)["fleet_socket"])
         if bundle.fleet_socket:
             session.continue_with(require_fleet_socket(session.fleet))
-        namesake = _find_namesake(session, bundle, states, [other.name for other in bundles])
+        namesake = None
+        if not any(state.containers or state.record["placement"]["serial"] for state in states.values()):
+            namesake = _find_namesake(session, bundle, states, [other.name for other in bundles])
+            unheard_of += _list_unanswered(bundle, options.choices.get(bundle.name, Choices()))
         planner = ProjectPlanner(bundle, states, wishes[bundle.name], options, old, namesake)
         files = _compare_files(session, bundle, states, planner)
         projects.append(planner.plan_project(files, session.fleet.images))
@@ -107,15 +127,19 @@ def plan_up(
         make_plan(Stage("compose", tuple(packages)), *(stage for part in parts for stage in part.stages)),
         adopts=any(state.containers and not state.has_record for state in all_states),
         is_complete=all(state.machine for state in all_states),
+        unheard_of=unheard_of,
     )
+
+
+def _list_unanswered(bundle: Bundle, choices: Choices) -> list[str]:
+    writers = {storage.users[0] for storage in bundle.storage.values() if storage.is_writable}
+    return [choices.qualify(name) for name in sorted(writers) if not choices.gives_up_host(name)]
 
 
 def _find_namesake(
     session: Session, bundle: Bundle, states: States, known: Collection[str]
 ) -> Namesake | None:
     """Look for a new project among the others on the hosts, except for the ``known`` ones."""
-    if any(state.containers or state.record["placement"]["serial"] for state in states.values()):
-        return None
     able = [host for host, state in states.items() if state.machine]
     surveys = session.each(able, lambda host: survey_host(session, host)).all()
     others = {name: found for name, found in group_by_project(surveys).items() if name not in known}
@@ -193,10 +217,15 @@ def run_up(
     No service starts if the proof fails. An error ends with the lines of ``describe_stranded``.
     """
     planned = make_up_plan()
+
+    def confirm_with_networks(plan: Plan) -> None:
+        planned.require_whole_fleet(session.found)
+        confirm(planned, Plan(plan.stages + planned.plan.stages))
+
     deployed = deploy_all_networks(
         session,
         tuple(bundle.summary for bundle in bundles),
-        before=lambda plan: confirm(planned, Plan(plan.stages + planned.plan.stages)),
+        before=confirm_with_networks,
         replace_network=replace_network,
         adopts=planned.adopts,
         shows_all=True,

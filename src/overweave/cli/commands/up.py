@@ -153,6 +153,7 @@ def up(
         if options.dry_run:
             planned, replaces = make_plan(), options.replace_network
             checked, facts = deploy.run_preflight(session, replace_network=replaces)
+            planned.require_whole_fleet(facts)
             main = deploy.build_deployment_plan(session, facts, replace_network=replaces, checked=checked)
             further = preview_further_networks(session, summaries, replace_network=replaces or planned.adopts)
             plan = Plan(main.stages + further.stages + planned.plan.stages)
