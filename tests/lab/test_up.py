@@ -239,6 +239,17 @@ def current_hosts(tmp_path):
         yield bed
 
 
+def test_hosts_of_a_swarm_that_never_had_the_project_do_not_start_it_a_second_time(current_hosts):
+    solo = Project(current_hosts, "solo")
+    solo.write({"compose.yaml": SERVER + "services: {db: {<<: *server, volumes: ['/mnt/db:/www']}}"})
+    current_hosts.run("deploy-overlay", *solo.hosts, "--backend=swarm", "--yes").ok()
+    a, b, c = (host.address for host in current_hosts.hosts)
+    solo.type("up", "-H", c, "--yes", "--start-empty", "db").ok()
+    assert "may have data on the fleet's other hosts" in solo.type("up", "-H", f"{a},{b}", "--yes").said
+    solo.up().ok()
+    assert list(solo.list_containers()) == ["db@3"]
+
+
 def test_first_up_takes_images_from_the_archives_of_the_inventory(tmp_path):
     with create_swarm_bed(CURRENT, tmp_path, hosts=2) as bed:
         shop, wanted = Project(bed, "shop"), bed.wanted()

@@ -85,7 +85,7 @@ def ask(project, number, query="select * from t"):
 
 
 def list_states(project, *words):
-    rows = json.loads(project.fab("data", "--json", *words).ok().out)["data"]
+    rows = json.loads(project.fab("data", *words, "--json").ok().out)["data"]
     return sorted((int(row["host"][-1]), row["state"]) for row in rows)
 
 
@@ -186,7 +186,7 @@ def test_project_of_the_release_is_taken_over_with_nothing_recreated(create_proj
     with blog.expect_restarts():
         blog.up().ok()
         assert not json.loads(blog.up("--json").ok().out)["changed"]
-    assert list_states(blog, "db") == [(1, "left behind")] * 2 + [(3, "in use")] * 3
+    assert list_states(blog, "db") == [(1, "left behind"), *[(3, "in use")] * 3]
 
     blog.write({"www/index.html": "new"})
     assert "variables that change in blog: SIZE\n" in blog.up(environment={"SIZE": "2"}).ok().out
@@ -210,7 +210,7 @@ def test_move_is_refused_for_a_taken_port_and_keeps_the_image(hosts, create_proj
         books.on(2, stop)
     books.up(*move).ok()
     assert not json.loads(books.up("--json").ok().out)["changed"]
-    builds = f"docker exec books-db-1 printenv BUILD; docker run --rm {IMAGE} printenv BUILD"
+    builds = f"(docker exec books-db-1 env; docker run --rm {IMAGE} env) | sed -n s/^BUILD=//p"
     assert (ask(books, 2), books.on(2, builds)) == ("42", "host3\nhost2\n")
 
 
@@ -245,13 +245,3 @@ def test_saved_inventory_pins_the_name_and_a_clone_is_recognized(hosts, create_p
             clone.type("up").ok().out.replace("\n/", " /"),
         )
         assert "`--project app`" in clone.up().said
-
-
-def test_hosts_that_never_had_the_project_do_not_start_it_a_second_time(hosts, create_project):
-    solo = create_project("solo", {"compose.yaml": DATABASE.replace("SOURCE", "data")})
-    hosts.run("deploy-overlay", *solo.hosts, "--backend=routed", "--yes").ok()
-    a, b, c = (host.address for host in hosts.hosts)
-    assert f"may have data on the fleet's other hosts: {a}" in solo.type("up", "-H", c, "--yes").said
-    solo.type("up", "-H", c, "--yes", "--start-empty", "db").ok()
-    refused = solo.type("up", "-H", f"{a},{b}", "--yes")
-    assert (refused.status, list(solo.list_containers())) == (4, ["db@3"])

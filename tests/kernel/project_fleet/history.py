@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import json
+import os
 import random
 import re
 import shutil
@@ -37,6 +38,7 @@ WEIGHTS = {
     "lose_data": 1,
     "take_host_away": 1,
 }
+ADOPTED_TIME = 1
 OPTION = re.compile(r"-> `((?:--(?:move-data|use-data|start-empty) \w+ ?)+)`")
 
 
@@ -61,6 +63,7 @@ class History:
         self.precious = {host.name: {} for host in hosts}
         self.rows, self.twins, self.waived = {"db": {}, "web": {}}, {}, set()
         self.away, self.is_settled, self.last_command = None, False, ""
+        self.awaits_adoption, self.has_lost_data = False, False
         self.service, self.mount = "db", self.random.choice(MOUNTS)
         for host in hosts:
             host.wipe()
@@ -97,7 +100,11 @@ class History:
 
     def read_rows(self, host, container):
         files = host.read_files(*(mount["Source"] for mount in container.mounts))
-        return {text for text in files.values() if text.startswith(("row", "adopted"))}
+        # A file that `up` has shipped from the checkout has the same text as the adopted one.
+        own = (
+            text for path, text in files.items() if host.engine.locate(path).stat().st_mtime == ADOPTED_TIME
+        )
+        return {*own, *(text for text in files.values() if text.startswith("row"))}
 
     def list_running(self, role):
         found = ((host, c) for host in self.present for c in host.engine.containers if c.is_running)
@@ -157,6 +164,8 @@ class History:
             host.engine.run("/srv/shop", *words)
         for folder in (there, self.folder):
             (folder / "www/app.sqlite").write_text("adopted 0")
+        os.utime(there / "www/app.sqlite", (ADOPTED_TIME, ADOPTED_TIME))
+        self.awaits_adoption = True
         self.precious[host.name]["adopted 0"] = "/srv/shop/www"
         self.rows["web"][host.name].add("adopted 0")
 
@@ -166,7 +175,7 @@ class History:
             self.random.choice(("code", "upload", "other checkout", "test data")),
         )
         self.log.append(f"checkout: {change}")
-        if change == "code":
+        if change == "code" and not self.awaits_adoption:
             (www / "index.html").write_text(f"code {next(self.numbers)}")
         elif change == "upload":
             (www / f"upload-{(number := next(self.numbers))}").write_text(f"upload {number}")
@@ -197,6 +206,8 @@ class History:
             return
         self.log.append(f"a backup is restored to {host.name}:{path}")
         self.put_file(host, path, "restored")
+        # Nobody can tell an older backup from the data, once it lies in the place that is in use.
+        self.waived |= {"db"} if self.has_lost_data else set()
 
     def lose_data(self):
         """Reinstall a host, or remove the database's container with its volume or the files in it."""
@@ -205,7 +216,7 @@ class History:
         (host, container), kind = self.random.choice(running), self.random.choice(("host", "place", "files"))
         self.log.append(f"{host.name} loses: {kind}")
         (mount,) = container.mounts
-        container.is_running, self.is_settled = False, False
+        container.is_running, self.is_settled, self.has_lost_data = False, False, True
         if kind == "host":
             host.wipe()
         elif kind == "place" and mount["Type"] == "volume":
@@ -283,12 +294,14 @@ class History:
         self.waived |= {ROLES[name] for name in re.findall(r"--(?:use-data|start-empty)=(\w+)", command)}
         self.waived |= {ROLES[name] for name in placed if "--leave-data" in command}
         self.waived |= {"web"} if "--replace-files" in command or "--delete-files" in command else set()
+        # A service without data may start on several hosts.
+        self.waived |= {role for role, rows in self.rows.items() if not any(rows.values()) and "," in command}
         self.is_settled = self.run_steps(steps)
         if self.is_settled:
             self.examine_result(command)
 
     def examine_result(self, command):
-        self.waived, self.twins = set(), {}
+        self.waived, self.twins, self.awaits_adoption, self.has_lost_data = set(), {}, False, False
         for role, service in (("db", self.service), ("web", "web")):
             running = [(host, c) for host, c in self.list_running(role) if c.service == service]
             self.rows[role] = {host.name: self.read_rows(host, container) for host, container in running}
@@ -306,6 +319,8 @@ class History:
         self.log.pop()
 
     def run_down(self):
+        if self.awaits_adoption:
+            return  # Only its containers say where such a project's folder is.
         volumes = not self.away and self.random.random() < 0.2
         self.log.append(f"down, volumes: {volumes}")
         with contextlib.suppress(OverweaveError):

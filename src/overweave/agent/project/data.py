@@ -127,6 +127,9 @@ def receive_data(project: HostProject, key: str, labels: dict[str, str] | None) 
         _put_in_place(project, place, copy)
     finally:
         shutil.rmtree(unfinished, ignore_errors=True)
+    if source["shipped"]:
+        project.record["writable"] = sorted({*project.record["writable"], path})
+        project.save_record()
     project.manifest.update({path + name: entry for name, entry in source["shipped"].items()})
     project.save_manifest()
     run_program(f"{path} can't be written", "sync", "-f", path)

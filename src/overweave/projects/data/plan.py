@@ -204,6 +204,4 @@ def _name_anonymous_volumes(
             is_handed_on = data.users and not data.is_named and (host, name) not in plan.replaced
             is_kept = data.exists and not is_handed_on and bundle.services[name].replicas <= 1
             if (host, key) in targets or (is_kept and not data.obstacle):
-                plan.named.setdefault(host, {})[key] = (
-                    data.volume if data.exists else make_volume_name(bundle.name, key)
-                )
+                plan.named.setdefault(host, {})[key] = data.volume or make_volume_name(bundle.name, key)
