@@ -3,6 +3,7 @@
 from contextlib import ExitStack
 
 import pytest
+from tests.kernel.project_fleet.history import open_hosts
 from tests.kernel.routed_fleet import Fleet
 from tests.kernel.spaces import create_bridged_namespaces
 
@@ -22,3 +23,12 @@ def stack():
 @pytest.fixture
 def fleet(stack):
     return Fleet(stack).start_agents()
+
+
+@pytest.fixture(scope="module")
+def project_hosts():
+    """Three hosts for `up`, which run its real program on temporary folders."""
+    with open_hosts() as opened, pytest.MonkeyPatch.context() as patch:
+        # Or the tool would ask this machine's Compose at each run.
+        patch.setenv("PATH", "/nonexistent")
+        yield opened

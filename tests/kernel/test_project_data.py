@@ -1,31 +1,16 @@
 """`up` and a project's data, with the real planner and the hosts' real program on temporary folders."""
 
 import os
-import subprocess
-import sys
 
 import pytest
 from tests.kernel.project_fleet import tool
-from tests.kernel.project_fleet.history import open_hosts, run_history, write_project
-from tests.lab.test_released import extract_release
+from tests.kernel.project_fleet.history import write_project
 
 from overweave.agent.project.frames import DATA
 from overweave.core.errors import Interrupted, OverweaveError
 from overweave.projects.data.listing import plan_pruning
 
 pytestmark = pytest.mark.kernel
-SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "12"))
-
-
-@pytest.fixture(scope="module")
-def hosts():
-    with open_hosts() as opened:
-        yield opened
-
-
-@pytest.fixture(autouse=True)
-def _hide_compose(hosts, monkeypatch):
-    monkeypatch.setenv("PATH", "/nonexistent")
 
 
 class Shop:
@@ -84,23 +69,8 @@ class Shop:
 
 
 @pytest.fixture
-def shop(hosts, tmp_path):
-    return Shop(hosts, tmp_path / "shop")
-
-
-@pytest.mark.parametrize("seed", range(SEEDS))
-def test_no_history_loses_a_byte_or_starts_a_service_without_its_data(hosts, seed):
-    history = run_history(hosts, seed, 30)
-    assert not history.broken, "\n".join(history.log)
-
-
-@pytest.mark.long
-def test_histories_find_the_three_losses_of_the_release(tmp_path, monkeypatch):
-    monkeypatch.setenv("PATH", os.defpath)
-    environment = extract_release("91e414cd", tmp_path)["environment"]
-    command = (sys.executable, "-m", "tests.kernel.project_fleet.history", "60")
-    found = subprocess.check_output(command, env=environment, text=True)
-    assert [kind for kind in ("restored", "adopted", "upload") if f"lost {kind}" not in found] == []
+def shop(project_hosts, tmp_path):
+    return Shop(project_hosts, tmp_path / "shop")
 
 
 def test_copy_with_a_wrong_checksum_is_refused_and_the_way_back_is_open(shop):
@@ -298,3 +268,8 @@ def test_pruning_removes_outdated_copies_and_no_changed_one(shop):
     ]
     tool.run_steps(shop.hosts, plan_pruning(tool.list_data_rows(shop.hosts)).steps)
     assert (shop.list_states(), shop.c.engine.volumes) == ([("a", "in use"), ("b", "left behind")], {})
+
+
+def test_empty_volume_of_an_interrupted_move_is_not_taken_for_the_anonymous_data(shop):
+    shop.start("").interrupt("--place=db=b --move-data", "copy and verify", 4)
+    assert "would stay behind on c" in shop.refuse()

@@ -45,6 +45,8 @@ CLAIMS = {
     "--open-firewall` to `up`": (
         "open_firewall firewall_opens_only_for_fleet_hosts_and_destroy_restores_rules[docker28]"
     ),
+    "starts no service without": "up_data backup_is_restored_onto_another_host_as_the_manual_says",
+    "shows where the data is": "up_data backup_is_restored_onto_another_host_as_the_manual_says",
     "A failed deployment rolls back": (
         "take_back failure_in_last_step_rolls_back_and_restores_user_containers[docker28]"
     ),
@@ -81,6 +83,7 @@ PROMISES = {
         "released fleet_of_earlier_release_is_adopted_without_restarts_and_destroyed[first-consul]",
         "released fleet_of_earlier_release_is_adopted_without_restarts_and_destroyed[swarm-in-a-tunnel]",
         "routed_upgrade upgrade_from_release_fails_no_request_and_restarts_no_container",
+        "up_data project_of_the_release_is_taken_over_with_nothing_recreated",
         RETURNING_HOST,
     ),
     "`up` loses no data": (

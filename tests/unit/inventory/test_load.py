@@ -104,6 +104,7 @@ def test_example_inventory_parses_to_documented_fleet():
                 ("metrics",),
                 (("db", ("web3",)), ("api", ("web1", "web2"))),
                 ("proxy",),
+                ("cache",),
             ),
         ),
     )

@@ -197,8 +197,8 @@ def observe_data(project: HostProject, keys: Iterable[str], *, has_run: bool = F
     record = project.record
     for key in keys:
         place = locate_data(project, key)
-        if is_anonymous(key) and place.path:
-            record["data"].setdefault(key, OWN)
+        if is_anonymous(key) and key not in record["data"] and list_users(project, place):
+            record["data"][key] = OWN
         is_lost = _find_loss(project, key, place, is_running=has_run)
         if record["data"].get(key) != OWN or is_lost or not os.path.exists(place.path):
             continue

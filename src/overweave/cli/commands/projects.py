@@ -22,7 +22,7 @@ from overweave.cli.execution.fleet import find_host
 from overweave.cli.execution.options import CHANGING, CHANGING_NETWORK, HOSTS, READING, Options
 from overweave.cli.execution.projects import PROJECT_HELP, choose_sources
 from overweave.cli.execution.runner import TaskRun, start_run
-from overweave.cli.report import data
+from overweave.cli.report import data as report_data
 from overweave.cli.report.projects import format_log_lines, list_rows, render_rows
 from overweave.cli.report.serialise import build_json_report
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
@@ -269,14 +269,13 @@ def exec_(
 
 
 @cluster_task(
-    name="data",
     section=Section.INSPECT,
     iterable=["compose", "service"],
     help=PROJECT_HELP
     | SERVICE_HELP
     | {"prune": "remove the copies that are left behind, unfinished or set aside, after asking"},
 )
-def show_data(
+def data(
     c: FleetContext,
     options: Options = CHANGING,
     compose: list[str] | None = None,
@@ -375,7 +374,7 @@ def down(
                 run.progress("", f"warning: {name} also runs on {', '.join(absent)}, and stays there")
         removed = " and ".join(["containers", *["volumes"] * volumes, *["networks"] * networks])
         question = f"The {removed} of {', '.join(names)} are removed."
-        if not run.confirm_plan(plan or networks, question, run.render_plan(plan), data.plan(plan)):
+        if not run.confirm_plan(plan or networks, question, run.render_plan(plan), report_data.plan(plan)):
             return
         run.gather(gather_facts)
         apply_plan(session, plan)
@@ -389,5 +388,5 @@ def down(
             )
         run.show(
             Text(f"removed the {removed} of {', '.join(names)}"),
-            build_json_report("down", **data.applied_plan_to_json(plan, None, run.progress.seconds)),
+            build_json_report("down", **report_data.applied_plan_to_json(plan, None, run.progress.seconds)),
         )
