@@ -62,7 +62,7 @@ class History:
         self.log, self.broken, self.numbers = [], [], itertools.count()
         self.precious = {host.name: {} for host in hosts}
         self.rows, self.twins, self.waived = {"db": {}, "web": {}}, {}, set()
-        self.away, self.is_settled, self.last_command = None, False, ""
+        self.away, self.is_settled, self.last_command, self.cut_step = None, False, "", None
         self.awaits_adoption, self.has_lost_data = False, False
         self.service, self.mount = "db", self.random.choice(MOUNTS)
         for host in hosts:
@@ -193,21 +193,41 @@ class History:
         self.log.append(f"project: {self.service} mounts {self.mount!r}")
         write_project(self.folder, self.service, self.mount)
 
-    def restore_backup(self):
-        """Restore a backup into the place that the database would have on a host, often that of the last
-        run."""
-        named = [host for host in self.present if f"={host.name}" in self.last_command]
-        host, source = self.random.choice(named or self.present), self.mount.partition(":")[0]
+    def create_place(self, host):
+        """Return the path that the database would have on a host; "" if an operator would not know it."""
+        source = self.mount.partition(":")[0]
         if source in ("data", "other"):
-            path = host.engine.create_volume(f"shop_{source}")["Source"]
-        elif source == "/mnt/pg":
-            path = source
-        else:
+            return host.engine.create_volume(f"shop_{source}")["Source"]
+        return source if source == "/mnt/pg" else ""
+
+    def restore_backup(self):
+        """Restore a backup on a host, often on that of the last run."""
+        named = [host for host in self.present if f"={host.name}" in self.last_command]
+        host = self.random.choice(named or self.present)
+        if path := self.create_place(host):
+            self.log.append(f"a backup is restored to {host.name}:{path}")
+            self.put_file(host, path, "restored")
+            # Nobody can tell an older backup from the data, once it lies in the place that is in use.
+            self.waived |= {"db"} if self.has_lost_data else set()
+
+    def move_by_hand(self, target):
+        """Finish an interrupted move of the database by hand, and run `up` without the option."""
+        found = (
+            (host, c) for host in self.present for c in host.engine.containers if c.service == self.service
+        )
+        stopped = [
+            (host, c.mounts[0]["Source"]) for host, c in found if host is not target and not c.is_running
+        ]
+        if len(stopped) != 1 or not (path := self.create_place(target)):
             return
-        self.log.append(f"a backup is restored to {host.name}:{path}")
-        self.put_file(host, path, "restored")
-        # Nobody can tell an older backup from the data, once it lies in the place that is in use.
-        self.waived |= {"db"} if self.has_lost_data else set()
+        ((source, old),) = stopped
+        self.log.append(f"{source.name}:{old} is moved by hand to {target.name}:{path}")
+        shutil.copytree(source.engine.locate(old), target.engine.locate(path), dirs_exist_ok=True)
+        self.put_file(target, path, "restored")
+        source.do(f"find {old} -mindepth 1 -delete")
+        self.examine_files(is_allowed=lambda at, path: at is source)
+        self.has_lost_data = True
+        self.run_up(f"--place={self.service}={target.name}")
 
     def lose_data(self):
         """Reinstall a host, or remove the database's container with its volume or the files in it."""
@@ -241,6 +261,7 @@ class History:
             copies = [index for index, step in enumerate(steps) if str(step).startswith("copy and verify")]
             index = self.random.choice(copies if copies and self.random.random() < 0.4 else range(len(steps)))
             cut = index, self.random.randrange(6)
+        self.cut_step = steps[cut[0]] if cut else None
         for host in self.hosts:
             host.engine.fails_to_start, host.kills_programs = fails, self.random.random() < 0.3
         try:
@@ -279,8 +300,8 @@ class History:
             self.log.append(f"    refused: {e}")
             return e
 
-    def run_up(self):
-        steps = self.plan_up(command := self.choose_command())
+    def run_up(self, command=""):
+        steps = self.plan_up(command := command or self.choose_command())
         if isinstance(steps, OverweaveError):
             ways = [OPTION.findall(str(failure)) for failure in getattr(steps, "failures", [steps])]
             if not all(ways) or self.random.random() < 0.3:
@@ -299,6 +320,8 @@ class History:
         self.is_settled = self.run_steps(steps)
         if self.is_settled:
             self.examine_result(command)
+        elif self.cut_step and "copy and verify" in str(self.cut_step) and self.random.random() < 0.4:
+            self.move_by_hand(next(host for host in self.hosts if host.name == self.cut_step.host))
 
     def examine_result(self, command):
         self.waived, self.twins, self.awaits_adoption, self.has_lost_data = set(), {}, False, False
