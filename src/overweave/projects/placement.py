@@ -76,11 +76,11 @@ def place_services(bundle: Bundle, states: States, wishes: Wishes, choices: Choi
             for host in (*wishes.get(name, ()), *(() if given_up else recorded.get(name, ())))
             if host not in states
         ]:
+            word = choices.qualify(name)
             raise Refused(
                 f"service {name} is placed on {absent[0]}, which is not among these hosts",
-                hint=f"name all hosts. If that one is gone for good: `--place {name}=HOST --start-empty "
-                f"{name}`, "
-                f"or `--use-data {name}` once you have restored its data on HOST",
+                hint=f"name all hosts. If that one is gone for good: `--place {word}=HOST` with "
+                f"`--start-empty {word}`, or with `--use-data {word}` once you have restored its data there",
             )
         keys = [key for key, storage in bundle.storage.items() if name in storage.services]
         reasons = {

@@ -80,7 +80,7 @@ def plan_records(
         }
         if state.has_new_facts or any(value != dict(record)[name] for name, value in own.items()):
             second.append(RecordPlacement(host, "`check` and later runs go by it", bundle.remote, own))
-    yield Stage("placement", tuple(first))
+    yield Stage("marks", tuple(first))
     yield Stage("placement", tuple(second))
 
 
@@ -114,7 +114,7 @@ def plan_settlement(
     """Yield the stages that make the run's changes to data final. The last one is listed under ``host``."""
     why = "its service has started elsewhere, or without it"
     yield Stage(
-        "records",
+        "outdated copies",
         tuple(LeaveData(at, why, bundle.remote, keys) for at, keys in group_by_key(data.left).items()),
     )
     if starting or data.settled != data.places:

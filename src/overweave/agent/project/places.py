@@ -98,14 +98,16 @@ def _is_borrowed(project: HostProject, entry: Any, volume: str, entries: list[An
 
 def list_users(project: HostProject, place: Place) -> list[tuple[Any, Any]]:
     """Return each container of the host, running or not, with its mount of the data or of a part of it."""
-
-    def is_data(mount: Any) -> bool:
-        if place.volume and mount.get("Name") == place.volume:
-            return True
-        return bool(place.path) and is_within(os.path.realpath(mount["Source"] or "/"), place.path)
-
     entries = project.engine.get("/containers/json?all=1")
-    return [(entry, mount) for entry in entries for mount in entry["Mounts"] or () if is_data(mount)]
+    return [
+        (entry, mount) for entry in entries for mount in entry["Mounts"] or () if is_in_place(mount, place)
+    ]
+
+
+def is_in_place(mount: Any, place: Place) -> bool:
+    if place.volume and mount.get("Name") == place.volume:
+        return True
+    return bool(place.path) and is_within(os.path.realpath(mount["Source"] or "/"), place.path)
 
 
 def _is_running(entry: Any) -> bool:
@@ -178,7 +180,7 @@ def _find_loss(project: HostProject, key: str, place: Place, *, is_running: bool
 
 
 def _holds_data(
-    project: HostProject, key: str, place: Place, kind: str = WRITABLE, local: Mapping[str, str] | None = None
+    project: HostProject, key: str, place: Place, kind: str, local: Mapping[str, str] | None
 ) -> bool:
     if not place.path:
         return bool(place.obstacle)
@@ -187,6 +189,12 @@ def _holds_data(
     if key.startswith("path:") and not is_host_path(key):
         return has_own_data(locate_mount(project.record, key[5:]), project.manifest, kind, local)
     return has_files(place.path)
+
+
+def _has_unshipped_files(project: HostProject, key: str, place: Place) -> bool:
+    """Return whether a place has a file that the manifest lacks. Unlike `_holds_data`, this reads none."""
+    top = locate_mount(project.record, key[5:]) if key.startswith("path:") else place.path
+    return any(path not in project.manifest and os.path.isfile(path) for path in walk_paths(top))
 
 
 def observe_data(project: HostProject, keys: Iterable[str], *, has_run: bool = False) -> None:
@@ -205,7 +213,7 @@ def observe_data(project: HostProject, keys: Iterable[str], *, has_run: bool = F
         details = record["details"].setdefault(key, {})
         details["mount_point"], details["inode"] = find_mount(place.path)[0], os.stat(place.path).st_ino
         if has_run or not details.get("had_data"):
-            details["had_data"] = _holds_data(project, key, place)
+            details["had_data"] = _has_unshipped_files(project, key, place)
         if is_anonymous(key):
             details["volume"] = "" if place.obstacle else place.volume
 

@@ -21,7 +21,7 @@ from overweave.agent.model.placement import (
 
 from .files import delete_unused_files
 from .frames import BUSY, NOTE, Failure, send_frame
-from .places import inspect_data, list_data_keys, list_users, locate_data, observe_data
+from .places import inspect_data, is_in_place, list_data_keys, locate_data, observe_data
 from .project import OUTPUT_LINES, HostProject, create_root, run_program
 from .state import get_label, parse_time
 
@@ -75,12 +75,10 @@ def start_services(
 
 def _list_used_keys(project: HostProject, services: Container[str], *, running: bool = False) -> list[str]:
     """Return the keys of the data that the services' containers mount, or only those that are ``running``."""
-    ids = {e["Id"] for e in project.list_entries(services) if e["State"] == "running" or not running}
-    return [
-        key
-        for key in list_data_keys(project)
-        if any(entry["Id"] in ids for entry, _ in list_users(project, locate_data(project, key)))
-    ]
+    entries = [e for e in project.list_entries(services) if e["State"] == "running" or not running]
+    mounts = [mount for entry in entries for mount in entry["Mounts"] or ()]
+    places = ((key, locate_data(project, key)) for key in (list_data_keys(project) if mounts else ()))
+    return [key for key, place in places if any(is_in_place(mount, place) for mount in mounts)]
 
 
 def await_services(project: HostProject, services: list[str], jobs: list[str], seconds: float) -> None:

@@ -36,7 +36,9 @@ def make_refusals(cases: Iterable[Case], choices: Choices, places: Places) -> It
     """Yield a refusal for each service with cases that have no answer."""
     for service, own in group_by_key((case.services[0], case) for case in cases).items():
         lines = dict.fromkeys(line for case in own for line in _describe_case(case, choices, places))
-        ways = dict.fromkeys([*_list_options(service, own, choices), *_list_other_ways(service, own)])
+        ways = dict.fromkeys(
+            [*_list_options(service, own, choices), *_list_other_ways(service, choices.qualify(service), own)]
+        )
         yield Refused("\n  ".join(lines), hint="\n  -> ".join(ways))
 
 
@@ -118,10 +120,11 @@ def _list_hosts(way: Answer, case: Case, actions: dict[str, Action] | None) -> l
     return [copy.host for copy in case.holders if copy not in case.leaving] or [case.holders[0].host]
 
 
-def _list_other_ways(service: str, cases: Sequence[Case]) -> Iterator[str]:
+def _list_other_ways(service: str, word: str, cases: Sequence[Case]) -> Iterator[str]:
+    """Yield the ways on that are no answer. ``word`` names the service in an option."""
     for case in cases:
         if case.situation is Situation.STAYS_BEHIND:
-            yield f"`--place {service}={_join_hosts(case.holders).replace(' ', '')}` keeps it with its data"
+            yield f"`--place {word}={_join_hosts(case.holders).replace(' ', '')}` keeps it with its data"
         elif case.situation is Situation.SECOND_HOST:
             yield f"`separate_data: [{service}]` in the inventory accepts that for good, as for a cache"
         elif case.situation in (Situation.RENAMED, Situation.DROPPED):
@@ -136,4 +139,4 @@ def _list_other_ways(service: str, cases: Sequence[Case]) -> Iterator[str]:
             yield "or mount its disk or restore its data there, and run the same command again"
         if case.situation in (Situation.LOST, Situation.AWAY, Situation.OUTDATED):
             for copy in case.spares:
-                yield (f"`--place {service}={copy.host} --use-data {service}` takes the outdated copy there")
+                yield (f"`--place {word}={copy.host} --use-data {word}` takes the outdated copy there")
