@@ -236,6 +236,13 @@ def test_clone_in_another_folder_is_not_started_as_a_second_project(shop):
     shop.up("--start-empty=db")
 
 
+def test_clone_does_not_write_to_a_volume_with_a_fixed_name_beside_the_original(shop):
+    shop.folder = shop.start().folder.rename(shop.folder.with_name("clone"))
+    file = shop.folder / "compose.yaml"
+    file.write_text(file.read_text().replace('"data": null', '"data": {"name": "shop_data"}'))
+    assert "shop-db-1 writes to it, too" in shop.refuse()
+
+
 def test_plan_names_the_last_deployment_and_the_variables_that_change(shop):
     shop.start(environment={"PASSWORD": "production", "SAME": "1"})
     write_project(shop.folder, environment={"PASSWORD": "staging", "SAME": "1", "DEBUG": "1"})

@@ -27,12 +27,12 @@ def make_placement(
     removed: Collection[tuple[str, str]],
     removes_orphans: bool,
 ) -> Placement:
-    """Return the new placement. A service that these files lack stays in it for as long as it has a
-    container, unless that is ``removed`` from its host."""
+    """Return the new placement. A service that these files lack stays in it for as long as it is
+    there, unless it is ``removed`` from its host."""
     last, orphans = find_placement(states), {}
     for name in () if removes_orphans else last["services"].keys() - hosts.keys():
         present = (host for host in last["services"][name] if (host, name) not in removed)
-        if kept := [host for host in present if host not in states or states[host].list_containers(name)]:
+        if kept := [host for host in present if _is_still_there(states.get(host), name, last)]:
             orphans[name] = kept
     jobs = {name for name, service in bundle.services.items() if not service.replicas}
     stateful = {
@@ -53,6 +53,13 @@ def make_placement(
     return placement
 
 
+def _is_still_there(state: HostState | None, service: str, last: Placement) -> bool:
+    """Return whether a host may run a service, or has a container of it that has data."""
+    if not state or state.runs(service):
+        return True
+    return service in last["stateful"] and bool(state.list_containers(service))
+
+
 def plan_records(
     bundle: Bundle,
     states: States,
@@ -66,7 +73,7 @@ def plan_records(
     for host, state in states.items():
         record, is_holder = state.record, any(host in (*p["hosts"], *p["next"]) for p in data.places.values())
         own = {
-            "host": host,
+            "host": record["host"] or host,
             "folder": record["folder"],
             "pins": record["pins"],
             **_correct_marks(host, state, data),
@@ -74,6 +81,7 @@ def plan_records(
         if own["data"] != record["data"] or (is_holder and not state.has_record):
             first.append(RecordPlacement(host, "it has data of the project", bundle.remote, own))
         own |= {
+            "host": host,
             "placement": placement,
             "kept_images": kept_images[host],
             "started": _add_variables(bundle, state),

@@ -123,9 +123,7 @@ class CaseFinder:
         replacing = {case.key for case in cases}
         cases += (self._examine_data(key) for key in self.storage if key not in replacing)
         cases += self._list_renamed_services()
-        for name in self._namesake.services if self._namesake else ():
-            if not any(name in case.services for case in cases if case.situation is Situation.OTHER_PROJECT):
-                cases += self._examine_unknown_volume(name)
+        cases += self._list_undeclared_volumes(self._namesake) if self._namesake else ()
         return cases
 
     def list_wanted_hosts(self, services: Collection[str]) -> list[str]:
@@ -144,7 +142,11 @@ class CaseFinder:
     def _examine_data(self, key: str) -> Case:
         """Return the case of data that its services have had under the same key, or have not had at all."""
         storage, place = self.storage[key], self._places[key]
-        place["hosts"] = place["hosts"] or find_unused_copies(self._states, key)
+        namesake = self._namesake
+        other = [namesake.project] if namesake and storage.writers.intersection(namesake.services) else []
+        # A volume with a fixed name may be the other project's, too.
+        if not place["hosts"] and not other:
+            place["hosts"] = find_unused_copies(self._states, key)
         copies = self._find_copies(key, is_writable=storage.is_writable)
         wanted = self.list_wanted_hosts(storage.services)
         holders = [copy for copy in copies.values() if copy.state in VALID_STATES]
@@ -155,19 +157,17 @@ class CaseFinder:
         leaving = [copy for copy in holders if copy.host not in wanted]
         spares = [c for c in copies.values() if c.state in FOUND_BY_STATE and c.host not in wanted]
         situation = _find_situation(holders, leaving, arriving, spares, is_writable=storage.is_writable)
-        other = []
-        if self._namesake and storage.writers.intersection(self._namesake.services) and not holders:
-            situation, other = Situation.OTHER_PROJECT, [self._namesake.project]
+        situation = Situation.OTHER_PROJECT if other else situation
         return Case(situation, storage.users, key, key, holders, leaving, arriving, spares, other=other)
 
-    def _examine_unknown_volume(self, name: str) -> Iterator[Case]:
-        """Yield the case of a namesake's service for which only the image can have declared a volume."""
-        assert self._namesake
-        if not any(name in storage.writers for storage in self.storage.values()):
-            arriving = [Copy(host, State.NOTHING) for host in self._hosts[name]]
-            yield Case(
-                Situation.OTHER_PROJECT, (name,), "", "", arriving=arriving, other=[self._namesake.project]
-            )
+    def _list_undeclared_volumes(self, namesake: Namesake) -> Iterator[Case]:
+        """Yield the cases of a namesake's services for which only the image can have declared a volume."""
+        for name in namesake.services:
+            if not any(name in storage.writers for storage in self.storage.values()):
+                arriving = [Copy(host, State.NOTHING) for host in self._hosts[name]]
+                yield Case(
+                    Situation.OTHER_PROJECT, (name,), "", "", arriving=arriving, other=[namesake.project]
+                )
 
     def _list_replacements(self) -> Iterator[Case]:
         """Yield the cases of data that a service has had, and no longer mounts."""
@@ -230,6 +230,7 @@ class CaseFinder:
         """Return whether a service has not run on any data yet."""
         mounts = (mount for place in self._places.values() if place["hosts"] for mount in place["mounts"])
         has_containers = any(state.list_containers(service) for state in self._states.values())
+        # In an unfinished change, it may have a container that has never started.
         has_run = has_containers and not any(place["replaces"] for place in self._places.values())
         return not has_run and all(name != service for name, _ in mounts)
 

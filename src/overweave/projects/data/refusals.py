@@ -54,6 +54,7 @@ def _describe_case(case: Case, choices: Choices, places: Places) -> Iterator[str
         if copy.data.has_data:
             words = COPY_WORDS.get(copy.state, "other data")
             fixed = ", which only you can move away" if case.describe(copy) is Found.FIXED else ""
+            fixed = f"; {copy.data.obstacle}" if copy.data.obstacle else fixed
             yield f"{copy.host} has {words} in {describe_data(case.key)}{fixed}"
     if Answer.MOVE in ANSWERS[case.situation] and case.arriving and case.obstacle:
         yield f"it can't move, because {case.obstacle}"
@@ -139,4 +140,4 @@ def _list_other_ways(service: str, word: str, cases: Sequence[Case]) -> Iterator
             yield "or mount its disk or restore its data there, and run the same command again"
         if case.situation in (Situation.LOST, Situation.AWAY, Situation.OUTDATED):
             for copy in case.spares:
-                yield (f"`--place {word}={copy.host} --use-data {word}` takes the outdated copy there")
+                yield f"`--place {word}={copy.host} --use-data {word}` takes the outdated copy there"
