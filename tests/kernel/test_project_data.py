@@ -214,6 +214,15 @@ def test_renamed_volume_gets_its_data_only_on_request(shop, before, service, aft
     assert (shop.list_databases(), len(shop.c.engine.containers)) == ({"c": ["row"]}, 1)
 
 
+@pytest.mark.parametrize("service", ["db", "pg"])
+def test_service_that_no_longer_mounts_its_data_needs_an_option_once(shop, service):
+    write_project(shop.start().folder, service, "")
+    assert f"{service} would no longer mount the volume shop_data" in shop.refuse()
+    shop.up(f"--start-empty={service} --place={service}=c --remove-orphans")
+    shop.up()
+    assert (shop.list_databases(), shop.list_states()) == ({"c": []}, [("c", "in use"), ("c", "left behind")])
+
+
 def test_renamed_service_does_not_write_beside_its_former_self(shop):
     write_project(shop.start().folder, "pg")
     assert "beside db, which the files no longer have" in shop.refuse()

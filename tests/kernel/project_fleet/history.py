@@ -53,6 +53,10 @@ def write_project(folder, service="db", mount=MOUNTS[0], **more):
     )
 
 
+def is_twin(one, other):
+    return one is not other and one.mounts[0]["Source"] == other.mounts[0]["Source"]
+
+
 class History:
     """``rows`` has, by role and host, the rows of each instance that counts. ``broken`` has the broken
     promises."""
@@ -123,7 +127,7 @@ class History:
             source = next((name for name in sources if self.rows[role][name] <= found), None)
             if not source:
                 self.broken.append(f"started {role} on {host.name} with {found}, and it had {known}")
-            elif host.name in others:
+            elif any(at is host and is_twin(c, container) for at, c in self.list_running(role)):
                 self.broken.append(f"started {role} twice on {host.name}")
             elif source != host.name:
                 self.twins[role] = {source, host.name}

@@ -210,11 +210,10 @@ class CaseFinder:
                     yield successor, (name, [name, target])
             elif name not in (*bundle.services, *bundle.inactive) and not users:
                 for new in filter(self._is_new, bundle.services):
-                    successor = self._find_key_at(new, target)
-                    if not successor and is_anonymous(key) and bundle.services[new].image == place["image"]:
-                        successor = f"anonymous:{new}:{target}"
-                    if successor:
+                    if successor := self._find_key_at(new, target):
                         yield successor, (new, [name, target])
+                    elif bundle.services[new].image == place["image"]:
+                        yield f"anonymous:{new}:{target}" if is_anonymous(key) else "", (new, [name, target])
         if not (place["mounts"] or users or self._placement["written"]):
             # Of a project that is down, an earlier release has not recorded who mounted what.
             for other, storage in bundle.storage.items():
