@@ -28,6 +28,7 @@ TASKS = (
     "bench-overlay",
     "check",
     "consul-ui",
+    "data",
     "deploy-overlay",
     "destroy-overlay",
     "doctor",
