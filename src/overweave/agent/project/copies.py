@@ -86,8 +86,7 @@ def remove_copy(project: HostProject, key: str, path: str) -> None:
         else:
             os.unlink(entry)
     if is_main:
-        project.manifest = {name: e for name, e in project.manifest.items() if not is_within(name, path)}
-        project.save_manifest()
+        project.forget_files(path)
     if place.volume and project.record["data"].get(key) != OWN:
         _remove_empty_volume(project, key, place)
 

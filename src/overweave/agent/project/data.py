@@ -183,8 +183,7 @@ def _clear_place(project: HostProject, place: Place) -> None:
         _remove_empty_folders(place.path)
     if os.path.lexists(place.path):
         send_frame(NOTE, f"what was there is kept as {set_aside(place.path)}")
-    project.manifest = {name: e for name, e in project.manifest.items() if not is_within(name, place.path)}
-    project.save_manifest()
+    project.forget_files(place.path)
 
 
 def renew_place(project: HostProject, key: str, sets_aside: bool) -> None:

@@ -13,7 +13,7 @@ import subprocess
 import time
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.placement import ROOT, STATE_FOLDER, make_empty_record
+from overweave.agent.model.placement import ROOT, STATE_FOLDER, is_within, make_empty_record
 from overweave.agent.runtime.engine import SOCKET, EngineClient
 
 from .frames import BUSY, CHUNK_BYTES, DATA, END, Failure, read_chunks, send_frame
@@ -51,6 +51,11 @@ class HostProject:
 
     def save_manifest(self) -> None:
         _write_durably(f"{STATE_FOLDER}/{self.name}.files", self.manifest)
+
+    def forget_files(self, top: str) -> None:
+        """Take the files at and below a path out of the manifest."""
+        self.manifest = {path: entry for path, entry in self.manifest.items() if not is_within(path, top)}
+        self.save_manifest()
 
     def list_entries(self, services: Container[str]) -> list[Any]:
         return [e for e in list_entries(self.engine, self.name) if get_label(e, "service") in services]
