@@ -18,6 +18,7 @@ nav:
   - start.md
   - Run:
       - up.md
+      - images.md
       - data.md
       - compose.md
       - proxy.md

@@ -32,8 +32,8 @@ PROGRAMS_BY_TEST = {
     },
     "unit/cli/shell/test_completion.py.*zsh": {"zsh": "zsh"},
     "unit/cli/shell/test_completion.py.*fish": {"fish": "fish"},
-    # It unpacks Debian's Prometheus.
-    "test_alerts.py": {"apt-get": "apt"},
+    # They unpack Debian's Prometheus and registry.
+    "test_alerts.py|test_up_images.py|test_up_like_compose.py": {"apt-get": "apt"},
     "unit/remote/ssh/|unit/cli/execution/test_vagrant_option": {"ssh": "openssh-client"},
     "unit/inventory/test_(ansible|recognise|ssh_config|vagrant_program)": {"ssh": "openssh-client"},
     "unit/test_package.py|test_released.py|test_routed_upgrade.py": {"git": "git"},

@@ -14,6 +14,8 @@ from tests.lab.swarms import create_swarm_bed
 PLUGIN = "/usr/libexec/docker/cli-plugins/docker-compose"
 OTHER_COMPOSE = os.environ.get("OVERWEAVE_TEST_COMPOSE")
 """A Compose program that replaces that of the hosts, such as the newest from conda-forge."""
+BUILDX = os.environ.get("OVERWEAVE_TEST_BUILDX")
+"""A buildx program for the hosts, which have none."""
 SERVER = """\
 x-server: &server
   image: IMAGE
@@ -26,9 +28,21 @@ x-server: &server
 def create_project_bed(engine, folder):
     with create_swarm_bed(engine, folder) as bed:
         variety.name_by_address(bed)
-        for host in bed.hosts if OTHER_COMPOSE else ():
-            shutil.copy(OTHER_COMPOSE, f"/proc/{host.pid}/root{PLUGIN}")
+        for program, path in ((OTHER_COMPOSE, PLUGIN), (BUILDX, PLUGIN.replace("-compose", "-buildx"))):
+            for host in bed.hosts if program else ():
+                shutil.copy(program, f"/proc/{host.pid}/root{path}")
         yield bed
+
+
+def use_containerd_store(bed, name):
+    """Switch a new host to Docker's other image store. That can't lie on the host's own overlay."""
+    bed.do(
+        name,
+        f"docker save {bed.image} > /root/image.tar; systemctl stop docker docker.socket containerd; "
+        "mount -t tmpfs none /var/lib/containerd; mkdir -p /etc/docker; "
+        """echo '{"features": {"containerd-snapshotter": true}}' > /etc/docker/daemon.json; """
+        "systemctl start docker; docker load < /root/image.tar",
+    )
 
 
 @dataclass

@@ -58,8 +58,6 @@ def ask_compose(program, folder):
 def describe_by_compose(project, name, folder):
     """Return what `up` needs to know of a service, from Compose's answer."""
     service = project["services"][name]
-    # Compose also restarts a service after one that it links to, and `up` does not.
-    linked = {link.partition(":")[0] for link in service.get("links", ())}
 
     def make_key(mount):
         if mount["type"] == "volume":
@@ -73,7 +71,7 @@ def describe_by_compose(project, name, folder):
         "has_build": "build" in service,
         "replicas": service.get("scale", 1),
         "dependencies": {
-            other: (needed["condition"], needed.get("restart", False) and other not in linked)
+            other: (needed["condition"], needed.get("restart", False))
             for other, needed in service.get("depends_on", {}).items()
         },
         "mounts": {mount["target"]: make_key(mount) for mount in service.get("volumes", ())},
@@ -127,7 +125,8 @@ def test_own_reader_agrees_with_compose(tmp_path, monkeypatch):
         monkeypatch.setenv("PATH", "/nonexistent")
         assert read_project(source, ["host1"]) == by_compose, files
 
-        bundle, project = read_bundle(source, by_compose), ask_compose(program, folder)
+        bundle, project = read_bundle(source, ["host1"]), ask_compose(program, folder)
+        assert bundle.summary == by_compose, files
         assert {name: describe_by_reader(service) for name, service in bundle.services.items()} == {
             name: describe_by_compose(project, name, folder) for name in project["services"]
         }, files

@@ -58,6 +58,7 @@ class ComposeProject:
     - ``notes``: what works differently than on one host.
     - ``shell_variables``: the names of the variables that its networks take from the user's shell.
     - ``network_names``: Docker's name for each key of its `networks:`.
+    - ``has_builds``: some service has `build:`.
     """
 
     name: str
@@ -67,6 +68,7 @@ class ComposeProject:
     notes: tuple[str, ...]
     shell_variables: tuple[str, ...] = ()
     network_names: Mapping[str, str] = field(default_factory=dict, compare=False)
+    has_builds: bool = field(default=False, compare=False)
 
     @property
     def routed_feature(self) -> str:

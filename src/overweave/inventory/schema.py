@@ -14,6 +14,7 @@ from overweave.core import registry
 from overweave.core.errors import InventoryError
 from overweave.core.model import AUTO, FOLDER_PATTERN, NO_JUMP, BackupSchedule, Network, Store, Swarm, Tunnel
 from overweave.core.printable import to_safe_line
+from overweave.core.wording import split_comma_list
 
 from .bgp import FalseOrBgp, GivenBgp, GivenRouter
 from .check import GivenAccept, GivenCheck
@@ -295,22 +296,30 @@ class GivenImages(Model):
     archives: dict[_Image, str | GivenArchive] = {}
 
 
+def _split_words(value: object) -> object:
+    """Turn ``a,b`` into a list, as the options of `up` do."""
+    return split_comma_list(value) if isinstance(value, str) else wrap_scalar_in_list(value)
+
+
+_Names = Annotated[list[Name], BeforeValidator(_split_words, json_schema_input_type=list[Name] | str)]
+
+
 class GivenProject(Model):
     """An entry of the inventory's ``compose``: a project's files, and the options that Compose gets."""
 
     file: Text
-    overrides: list[Text] = []
+    overrides: _Paths = []
     project: Name | None = None
-    env_files: list[Text] = []
-    profiles: list[Name] = []
-    fleet_socket: list[Name] | None = None
-    separate_data: list[Name] = []
+    env_files: _Paths = []
+    profiles: _Names = []
+    fleet_socket: _Names | None = None
+    separate_data: _Names = []
     place: dict[
         Name,
         Annotated[
             list[HostName],
             Field(min_length=1),
-            BeforeValidator(wrap_scalar_in_list, json_schema_input_type=list[HostName] | HostName),
+            BeforeValidator(_split_words, json_schema_input_type=list[HostName] | str),
         ],
     ] = {}
 

@@ -32,6 +32,7 @@ TAG_BY_NODE_TYPE = {
 
 _Loader: type[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 """libyaml's is ten times as fast, but PyYAML lacks it on some systems."""
+_Composer: type[Any] = yaml.composer.Composer
 NUMBER_AND_BOOL_TAGS = tuple(f"{TAG_PREFIX}{name}" for name in ("int", "float", "bool"))
 
 
@@ -41,6 +42,19 @@ class _TextOnlyLoader(_Loader):  # type: ignore[misc]
     def resolve(self, kind: type[yaml.Node], value: object, implicit: object) -> str:
         """Return the YAML tag for a node by its kind alone, so that every scalar is a string."""
         return TAG_BY_NODE_TYPE[kind]
+
+
+class _RedefiningLoader(_Composer, _TextOnlyLoader):  # type: ignore[misc]
+    """A slower loader for which an anchor may be defined again, as YAML allows. PyYAML refuses that."""
+
+    def __init__(self, text: str) -> None:
+        _Loader.__init__(self, text)
+        self.anchors: dict[str, yaml.Node] = {}
+
+    def compose_node(self, parent: object, index: object) -> Any:
+        if not self.check_event(yaml.AliasEvent):
+            self.anchors.pop(self.peek_event().anchor, None)
+        return super().compose_node(parent, index)
 
 
 class NotYaml(BadInventory):
@@ -60,10 +74,9 @@ def compose_yaml(text: str, noun: str = "inventory") -> yaml.Node | None:
     if "\t" in text:
         # YAML takes a tab for the beginning of something, even if nothing follows it.
         text = "\n".join(line if line.strip(" \t") else "" for line in text.split("\n"))
-    loader = _TextOnlyLoader(text)
     try:
         _refuse_too_many_values(text, noun)
-        node: yaml.Node | None = loader.get_single_node()
+        return _compose_document(text)
     except yaml.MarkedYAMLError as e:
         if "maximum nesting" in str(e.problem):
             raise make_too_deep_error() from e
@@ -72,8 +85,16 @@ def compose_yaml(text: str, noun: str = "inventory") -> yaml.Node | None:
         raise make_too_deep_error() from e
     except yaml.YAMLError as e:
         raise NotYaml(f"not YAML: {str(e).splitlines()[0]}") from e
-    finally:
-        loader.dispose()
+
+
+def _compose_document(text: str) -> yaml.Node | None:
+    node: yaml.Node | None
+    try:
+        node = yaml.compose(text, _TextOnlyLoader)
+    except yaml.composer.ComposerError as e:
+        if "duplicate anchor" not in str(e.context):
+            raise
+        node = yaml.compose(text, _RedefiningLoader)
     return node
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from shlex import quote
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.placement import (
     MISPLACED,
@@ -14,23 +15,26 @@ from overweave.agent.model.placement import (
     find_misplacements,
 )
 from overweave.core.command import query
-from overweave.core.findings import Finding, error
+from overweave.core.findings import Finding, error, warning
 from overweave.core.printable import to_safe_line
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import describe_control_plane
 from overweave.overlay.session import Session
 
+if TYPE_CHECKING:
+    from .facts import States
+
 HAS_RECORDS = query("test", "-d", STATE_FOLDER)
 
 
 def check_placements(session: Session, names: Collection[str] = ()) -> list[Finding]:
-    """Return the errors of these projects, or of all that `up` has started."""
+    """Return the findings of these projects, or of all that `up` has started."""
     if not names and not any(
         session.each(session.hosts, lambda host: session.hosts[host].ask(HAS_RECORDS)[0].ok).all().values()
     ):
         return []
     # Imported late: a fleet without projects does not wait for it.
-    from .facts import find_placement, survey_fleet
+    from .facts import find_differing_replicas, find_placement, survey_fleet
 
     projects, errors = survey_fleet(session)
     findings = [
@@ -48,6 +52,9 @@ def check_placements(session: Session, names: Collection[str] = ()) -> list[Find
                     else _advise_start(name, service, placement)
                 )
                 findings.append(_make_error(check, name, service, problem, fix, host))
+        if placement["serial"]:
+            findings += _warn_of_failures(name, states)
+            findings += (_warn_of_images(name, *entry) for entry in find_differing_replicas(states).items())
         expected = {} if placement["is_down"] else placement["services"]
         lost = [
             service
@@ -69,6 +76,32 @@ def check_placements(session: Session, names: Collection[str] = ()) -> list[Find
                     )
                 )
     return findings
+
+
+def _warn_of_failures(project: str, states: States) -> Iterator[Finding]:
+    """Warn of unhealthy containers and failed jobs, which an optional dependency leaves behind."""
+    for host, state in states.items():
+        for container in state.containers:
+            has_failed = container.state == "exited" and not container.status.startswith("Exited (0)")
+            is_failed_job = has_failed and container.service in state.record["placement"]["jobs"]
+            if is_failed_job or container.status.endswith("(unhealthy)"):
+                problem = "has failed" if is_failed_job else "is unhealthy"
+                yield warning(
+                    "placement.unhealthy",
+                    to_safe_line(f"service {container.service} of project {project} {problem}"),
+                    fix=f"`overweave logs -p {quote(project)} {quote(container.service)}` has its log",
+                    host=host,
+                )
+
+
+def _warn_of_images(project: str, service: str, hosts: dict[str, list[str]]) -> Finding:
+    images = "; ".join(f"{content[-12:]} on {', '.join(found)}" for content, found in hosts.items())
+    return warning(
+        "placement.images",
+        to_safe_line(f"service {service} of project {project} runs different images: {images}", 500),
+        matters="clients get either version",
+        fix="`overweave up` gives all hosts the same; a service with data needs `--pull`",
+    )
 
 
 def _advise_start(project: str, service: str, placement: Placement) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
 from typing import Any, NamedTuple
 
+from overweave.agent.model.needs import Holder, HostImage, Ports
 from overweave.agent.model.placement import (
     DataPlace,
     Placement,
@@ -68,21 +69,41 @@ class DataState(NamedTuple):
 class HostState:
     """One project on one host. Only `up` gathers the fields after ``data``.
 
-    - ``images``: the ID of each image, or "".
+    - ``images``: by name, and those of the containers also by ID.
+    - ``inputs``: each service's present `Started.inputs`.
     - ``named_images``: the name by which each service's containers got their image.
     - ``conflicts``: the service, source and target of each writable mount that an adoption would lose.
     - ``has_new_facts``: ``record`` has more than the host has saved.
+
+    The last five fields have what is in the way of any of the project's services.
     """
 
     record: ProjectRecord = field(default_factory=make_empty_record)
     containers: tuple[ServiceContainer, ...] = ()
     data: Mapping[str, DataState] = field(default_factory=dict)
-    images: Mapping[str, str] = field(default_factory=dict)
+    images: Mapping[str, HostImage] = field(default_factory=dict)
+    inputs: Mapping[str, str] = field(default_factory=dict)
     named_images: Mapping[str, str] = field(default_factory=dict)
     conflicts: Iterable[tuple[str, str, str]] = ()
     machine: str = ""
     has_files: bool = False
     has_new_facts: bool = False
+    port_holders: Sequence[tuple[Ports, Holder]] = ()
+    name_holders: Mapping[str, Holder] = field(default_factory=dict)
+    missing_addresses: Sequence[str] = ()
+    missing_paths: Sequence[str] = ()
+    missing_volumes: Sequence[str] = ()
+
+    @classmethod
+    def decode(cls, fields: Any) -> HostState:
+        decoded = {
+            "containers": tuple(ServiceContainer(*row) for row in fields["containers"]),
+            "data": {key: DataState.decode(row) for key, row in fields["data"].items()},
+            "images": {name: HostImage(*row) for name, row in fields["images"].items()},
+            "port_holders": [(Ports(*ports), Holder(*holder)) for ports, holder in fields["port_holders"]],
+            "name_holders": {name: Holder(*row) for name, row in fields["name_holders"].items()},
+        }
+        return cls(**fields | decoded)
 
     @property
     def has_record(self) -> bool:
@@ -90,6 +111,9 @@ class HostState:
 
     def get_data(self, key: str) -> DataState:
         return self.data.get(key, DataState())
+
+    def get_image(self, name: str) -> HostImage:
+        return self.images.get(name, HostImage())
 
     def list_containers(self, *services: str) -> list[ServiceContainer]:
         return [container for container in self.containers if container.service in services]
@@ -127,6 +151,18 @@ def survey_fleet(session: Session) -> tuple[dict[str, States], Mapping[str, Over
 def group_by_project(surveys: Mapping[str, Mapping[str, HostState]]) -> dict[str, States]:
     names = sorted({name for projects in surveys.values() for name in projects})
     return {name: {host: found.get(name) or HostState() for host, found in surveys.items()} for name in names}
+
+
+def find_differing_replicas(states: States) -> dict[str, dict[str, list[str]]]:
+    """Return the services that run several images on one architecture, with the hosts of each image."""
+    running = group_by_key(
+        ((c.service, c.image_content.partition(":")[0]), (c.image_content, host))
+        for host, state in states.items()
+        for c in state.containers
+        if c.is_running and c.image_content
+    )
+    by_image = ((service, group_by_key(dict.fromkeys(found))) for (service, _), found in running.items())
+    return {service: hosts for service, hosts in by_image if len(hosts) > 1}
 
 
 def find_placement(states: States) -> Placement:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import os
 import stat
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import field
 from pathlib import Path
 
@@ -18,7 +19,10 @@ from overweave.agent.project.frames import CHUNK_BYTES
 from overweave.core.frozen import frozen
 from overweave.inventory.compose.text import ComposeError, LimitExceeded, read_project_file
 
+from .dockerignore import IgnoreFile, Matches
+
 MAX_BYTES, MAX_FILES = 1 << 30, 50_000
+UNREAD = "unread"
 DATABASE_FILES = frozenset({"PG_VERSION", "ibdata1", "WiredTiger"})
 INVENTORY = "inventory/overweave.yml"
 """`up` may write it into the project's folder, which must not count as a change."""
@@ -66,15 +70,29 @@ def make_unreadable_error(error: OSError) -> ComposeError:
 
 
 class FileScanner:
-    """Reads each file of a project once, within the limits. The methods raise `OSError`.
+    """Lists a project's files within the limits, and reads each once. The methods raise `OSError`.
 
-    ``skipped`` are the folders that no tree includes.
+    The files of a new tree are `UNREAD` until `hash_tree`, so that a project which is too large is refused at
+    once. ``skipped`` are the folders that no tree includes. The links in ``followed`` are shipped as what
+    they lead to, because Compose needs a path behind them.
     """
 
     def __init__(self) -> None:
         self.skipped: set[Path] = set()
+        self.followed: set[Path] = set()
         self._files: dict[Path, LocalFile] = {}
+        self._digests: dict[Path | bytes, str] = {}
         self._bytes = 0
+
+    def follow_links(self, paths: Iterable[Path], folder: Path) -> None:
+        """Follow those links on the way to these paths that would lead nowhere on a host, because they are
+        absolute or leave the project's ``folder``."""
+        links = {part for path in paths for part in (path, *path.parents) if part.is_symlink()}
+        self.followed.update(
+            link
+            for link in links
+            if link.readlink().is_absolute() or not link.resolve().is_relative_to(folder.resolve())
+        )
 
     def scan_file(self, path: Path) -> LocalFile:
         """Describe the file that a path leads to."""
@@ -97,47 +115,72 @@ class FileScanner:
         return _drop_unshipped(tree)
 
     def scan_context(self, top: Path, dockerfile: str) -> Tree:
-        """Describe a build context, without what its .dockerignore excludes."""
-        # Imported late: it brings the whole SDK.
-        from docker.utils.build import exclude_paths
-
-        ignore = next(
-            (name for name in (f"{dockerfile}.dockerignore", ".dockerignore") if (top / name).is_file()), ""
-        )
-        lines = read_project_file(top / ignore, any_bytes=True).splitlines() if ignore else ()
-        patterns = [line.strip() for line in lines if line.strip() and not line.startswith("#")]
-        tree = {name: self._scan_entry(top / name) for name in exclude_paths(str(top), patterns, dockerfile)}
+        """Describe a build context, without what its .dockerignore excludes. A further context has no
+        ``dockerfile``."""
+        choices = (f"{dockerfile}.dockerignore", ".dockerignore")
+        ignore = next((name for name in choices if (top / name).is_file()), "")
+        rules = IgnoreFile(read_project_file(top / ignore, any_bytes=True) if ignore else "")
+        tree, pending = {".": self.scan_file(top)}, [("", Matches())]
+        while pending:
+            folder, above = pending.pop()
+            if rules.excludes(above) and not os.access(top / folder, os.R_OK | os.X_OK):
+                continue
+            for name in (folder + child for child in os.listdir(top / folder)):
+                matches = rules.match_path(name, above)
+                is_kept = not rules.excludes(matches)
+                missing = name if is_kept else ""
+                while missing and missing not in tree:
+                    tree[missing], missing = self._scan_entry(top / missing), os.path.dirname(missing)
+                if (is_kept or rules.may_keep_below(name)) and self._is_folder(top / name):
+                    pending.append((f"{name}/", matches))
         own = (
             name
-            for name in (".", ignore, dockerfile)
+            for name in (ignore, dockerfile)
             if name and not os.path.isabs(name) and (top / name).exists()
         )
         return _drop_unshipped(tree) | {os.path.normpath(name): self.scan_file(top / name) for name in own}
 
+    def hash_tree(self, tree: Tree) -> Tree:
+        """Return a tree in which each file has the digest of its content."""
+        return {
+            name: self._hash_file(file) if file.signature == UNREAD else file for name, file in tree.items()
+        }
+
+    def _hash_file(self, file: LocalFile) -> LocalFile:
+        if file.source not in self._digests:
+            with open(file.source, "rb") as stream:
+                self._digests[file.source] = hashlib.file_digest(stream, "sha256").hexdigest()
+        return LocalFile(file.source, self._digests[file.source], file.mode, file.owner, file.group)
+
+    def _is_folder(self, path: Path) -> bool:
+        return stat.S_ISDIR((path.stat() if path in self.followed else path.lstat()).st_mode)
+
     def _scan_entry(self, path: Path) -> LocalFile:
+        path = path.resolve() if path in self.followed else path
         if path in self._files:
             return self._files[path]
         info = path.lstat()
         self._bytes += info.st_size
-        if self._bytes > MAX_BYTES or len(self._files) >= MAX_FILES:
-            bulk = _find_bulk([*self._files, path], by_size=self._bytes > MAX_BYTES)
+        if (is_large := self._bytes > MAX_BYTES) or len(self._files) >= MAX_FILES:
+            limit = f"{MAX_BYTES >> 30} GB" if is_large else f"{MAX_FILES:,} files"
             raise LimitExceeded(
-                f"with {bulk}, the project ships more than {MAX_BYTES >> 30} GB or {MAX_FILES} files",
+                f"with {_find_bulk([*self._files, path], by_size=is_large)}, the project ships more "
+                f"than {limit}",
                 hint="exclude data in .dockerignore; or keep it on the host, and mount it by an "
                 "absolute path",
             )
-        signature = (
-            FOLDER
-            if stat.S_ISDIR(info.st_mode)
-            else LINK + os.readlink(path)
-            if stat.S_ISLNK(info.st_mode)
-            else ""
-        )
-        if stat.S_ISREG(info.st_mode):
-            with path.open("rb") as file:
-                signature = hashlib.file_digest(file, "sha256").hexdigest()
+        if stat.S_ISREG(info.st_mode) and not os.access(path, os.R_OK):
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
+        signature = {stat.S_IFDIR: FOLDER, stat.S_IFREG: UNREAD}.get(stat.S_IFMT(info.st_mode), "")
+        if stat.S_ISLNK(info.st_mode):
+            signature = LINK + os.readlink(path)
         self._files[path] = LocalFile(path, signature, info.st_mode & 0o1777, info.st_uid, info.st_gid)
         return self._files[path]
+
+
+def list_signatures(files: Tree) -> dict[str, tuple[str, bool]]:
+    """Return the content of each file, and whether it is executable. Other modes depend on the umask."""
+    return {path: (file.signature, bool(file.mode & 0o100)) for path, file in files.items()}
 
 
 def _find_bulk(paths: Sequence[Path], *, by_size: bool) -> Path:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from graphlib import TopologicalSorter
-from typing import Any
+from typing import Any, NamedTuple
 
+from overweave.agent.model.needs import Ports
 from overweave.core.compose import ComposeProject
 from overweave.core.frozen import frozen
 from overweave.inventory.compose.placement import Dependency
+from overweave.inventory.compose.text import ComposeError
 
 from .local_files import Tree
 from .remote import RemoteProject
@@ -28,22 +31,58 @@ class Mount:
 
     - ``key``: ``volume:NAME``, ``path:PATH``, or "" for anything else.
     - ``scope``: how the ``tree`` of a relative path is shipped; "" for other mounts.
+    - ``is_resolved``: the key is that of the path to which the written one leads by a link.
     """
 
     written: Mapping[str, Any]
     key: str
     scope: str
     tree: Tree
+    is_resolved: bool = False
+
+
+class PullPolicy(NamedTuple):
+    """A `pull_policy`: always, missing, never, build, or "" for none. After ``max_age`` seconds, the
+    registry is asked again."""
+
+    name: str = ""
+    max_age: float = math.inf
+
+    @property
+    def may_pull(self) -> bool:
+        return self.name not in ("never", "build")
+
+    @property
+    def prefers_pull(self) -> bool:
+        """Whether an image that could be built is to come from the registry."""
+        return self.name in ("always", "missing")
 
 
 @dataclass(frozen=True, repr=False)
 class Build:
-    """How an image is built. The paths of ``files`` are relative to the project."""
+    """How an image is built. The paths of ``files`` are relative to the project.
+
+    - ``images``: the service's, and the further tags.
+    - ``bases``: the images that go into it. Compose itself builds those that are its ``contexts``.
+    - ``has_own_base``: the project builds one of the others, so no registry has all bases.
+    - ``is_volatile``: the digest does not cover its sources, so only the builder's cache can tell.
+    - ``buildkit_feature``: something in it that the classic builder lacks, or "".
+    - ``error``: why it can't be built. That does not matter if the image is pulled.
+    """
 
     service: str
+    images: tuple[str, ...]
     digest: str
     files: Tree
     variables: frozenset[str]
+    policy: PullPolicy
+    bases: tuple[str, ...]
+    contexts: tuple[str, ...]
+    is_volatile: bool
+    buildkit_feature: str
+    platforms: tuple[str, ...]
+    error: ComposeError | None
+    has_own_base: bool = False
 
 
 @dataclass(frozen=True, repr=False)
@@ -53,11 +92,16 @@ class Service:
     - ``inputs``: the files that Compose reads for it, and ``attached`` those of its secrets and configs.
     - ``variables``: those that its environment needs, and ``environment`` what its files write into that.
     - ``settings``, ``content``: see `Started`.
+    - ``volume_images``: by target.
+    - ``host_paths``: those that its host must have. Compose reads the ``host_inputs`` there.
+    - ``calls_host``: it can reach its host's ports under a name. ``numbers`` are those in its settings.
     """
 
     image: str
     platform: str
-    always_pulls: bool
+    pull_policy: PullPolicy
+    volume_images: Mapping[str, str]
+    hook_images: tuple[str, ...]
     replicas: int
     dependencies: Mapping[str, Dependency]
     links: list[str]
@@ -75,6 +119,18 @@ class Service:
     labels: Mapping[str, str]
     networks: tuple[str, ...]
     is_in_host_network: bool
+    ports: tuple[Ports, ...]
+    container_name: str
+    host_paths: frozenset[str]
+    host_inputs: tuple[str, ...]
+    external_volumes: tuple[str, ...]
+    calls_host: bool
+    numbers: frozenset[str]
+
+    @property
+    def input_arguments(self) -> dict[str, object]:
+        """What a host needs to compute `Started.inputs`."""
+        return {"paths": self.host_inputs, "images": list(self.volume_images.values())}
 
     def get_mount_key(self, target: str) -> str:
         return self.mounts[target].key if target in self.mounts else ""
@@ -112,7 +168,7 @@ class Bundle:
 
     - ``files``: the Compose files in their order; ``documents`` also has those that they include.
     - ``folder``: the parts of the project's path on this machine.
-    - ``builds``: by image.
+    - ``builds``: by each name of their images, with the bases first.
     - ``storage``: by the keys of `ProjectRecord.data`.
     - ``fleet_socket``: the services that get it; None if the hosts' record decides.
     - ``socket_option``: those that --fleet-socket adds; an empty list takes it from all.
@@ -147,6 +203,18 @@ class Bundle:
             waves.append(ready)
             sorter.done(*ready)
         return waves
+
+    def list_images(self) -> list[str]:
+        """Return all images that services or builds use."""
+        images = {image for build in self.builds.values() for image in (*build.images, *build.bases)}
+        for service in self.services.values():
+            images.update((service.image, *service.volume_images.values(), *service.hook_images))
+        return sorted(images - {""})
+
+    def find_optional(self) -> set[str]:
+        """Return the services on which others depend, all with ``required: false``."""
+        needs = [entry for service in self.services.values() for entry in service.dependencies.items()]
+        return {name for name, _ in needs} - {name for name, needed in needs if needed.required}
 
     def digest_variables(self, name: str) -> dict[str, str]:
         """Return a digest of each variable that a service gets, or that the files use outside any

@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
 
-from overweave.agent.model.placement import Deployment
+from overweave.agent.model.needs import AWAITED, JOB, SERVER
+from overweave.agent.model.placement import Deployment, is_replaced
 from overweave.agent.model.shipping import CONTROL, RECORD, find_affected
+from overweave.core.errors import raise_refusals
+from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Images
@@ -20,17 +23,19 @@ from .changes import (
     find_last_deployment,
     list_host_files,
 )
+from .compose_program import FIRST_WITH_STABLE_HASH, HostCompose
 from .data.cases import Namesake
 from .data.choices import Choices
 from .data.plan import plan_data
 from .data.stages import list_stopping, plan_data_stages, plan_room_checks
+from .differences import describe_differences, find_broken_calls
 from .facts import States
-from .images import plan_images
-from .kept_images import keep_images
-from .model import HEALTH_CONDITION, JOB_CONDITION, Bundle
+from .images.plan import ImagePlan, ImagePlanner
+from .model import HEALTH_CONDITION, JOB_CONDITION, Build, Bundle
+from .obstacles import ObstacleFinder
 from .placement import Place, Wishes, place_services
 from .proxies import foresee_containers
-from .records import make_placement, plan_records, plan_settlement
+from .records import complete_started, make_placement, plan_records, plan_settlement
 from .shipment import Shipment, pack_services
 from .steps import (
     AwaitServices,
@@ -38,6 +43,7 @@ from .steps import (
     DeleteUnusedFiles,
     RemoveServices,
     StartServices,
+    StopServices,
     VerifyProject,
     list_container_ids,
 )
@@ -58,6 +64,23 @@ class UpOptions:
 
 
 @frozen
+class Surroundings:
+    """What a project meets on the hosts. ``neighbours`` are the run's other projects."""
+
+    compose: Mapping[str, HostCompose] = field(default_factory=dict)
+    archives: Images = field(default_factory=Images)
+    neighbours: Collection[str] = ()
+    namesake: Namesake | None = None
+
+    def can_build(self, host: str, builds: Iterable[Build]) -> bool:
+        return host not in self.compose or not self.compose[host].find_builder_problem(builds)
+
+    def has_old_compose(self, host: str) -> bool:
+        """Return whether a host's Compose recreates a service when ``--no-deps`` comes or goes."""
+        return host in self.compose and self.compose[host].is_before(FIRST_WITH_STABLE_HASH)
+
+
+@frozen
 class FileChanges:
     """What a host would do with its shipment, by path, and how many of its files that no longer includes."""
 
@@ -71,10 +94,11 @@ class FileChanges:
 class ProjectPlan:
     """``preparation`` touches nothing that runs, so that of all projects comes first.
 
-    ``moving`` has the source and the target of each service that stops for a move.
+    ``moving`` has the source and the target of each service that stops for a move. ``warnings`` say why the
+    application may not answer.
     """
 
-    name: str
+    bundle: Bundle = field(repr=False)
     places: Mapping[str, Place]
     preparation: Plan
     changes: Plan
@@ -84,13 +108,21 @@ class ProjectPlan:
     files: Sequence[HostFiles]
     variables: Sequence[str]
     last_deployed: Deployment | None
+    images: ImagePlan = field(repr=False)
+    warnings: Sequence[Finding]
+
+    @property
+    def name(self) -> str:
+        return self.bundle.name
+
+    @property
+    def hosts(self) -> dict[str, tuple[str, ...]]:
+        return {name: place.hosts for name, place in self.places.items()}
 
 
 class ProjectPlanner:
-    """Places the services and packs the ``shipments``. `plan_project` then needs the hosts' answers to them.
-
-    ``old_compose`` are the hosts whose Compose recreates a service when ``--no-deps`` comes or goes.
-    """
+    """Places the services and packs the ``shipments``. `plan_project` then needs the hosts' answers to
+    them."""
 
     def __init__(
         self,
@@ -98,10 +130,9 @@ class ProjectPlanner:
         states: States,
         wishes: Wishes,
         options: UpOptions,
-        old_compose: Collection[str] = (),
-        namesake: Namesake | None = None,
+        around: Surroundings,
     ) -> None:
-        self._bundle, self._states, self._options, self._old_compose = bundle, states, options, old_compose
+        self._bundle, self._states, self._options, self._around = bundle, states, options, around
         self._remote, self._jobs = bundle.remote, bundle.find_awaited(JOB_CONDITION)
         self._choices = options.choices.get(bundle.name, Choices())
         self._deployed = Deployment(time=options.time, who=options.who, folder=f"/{'/'.join(bundle.folder)}")
@@ -116,15 +147,35 @@ class ProjectPlanner:
             self._hosts,
             self._choices,
             removes_orphans=options.remove_orphans,
-            namesake=namesake,
+            namesake=around.namesake,
         )
         self._stopping = list_stopping(data, self._local)
         self._removed = {
             *data.replaced,
             *((h, name) for h, names in self._stopping.items() for name in names),
         }
-        self._kept = keep_images(bundle, states, self._hosts, data.moving, pull=options.pull)
-        self._notes = [*bundle.notes, *data.notes, *self._kept.notes]
+        self._images = ImagePlanner(
+            bundle,
+            states,
+            self._hosts,
+            data.moving,
+            around.archives,
+            around.can_build,
+            options.pull,
+            options.time,
+        ).plan_images()
+        self._notes = [
+            *bundle.notes,
+            *describe_differences(bundle, self._hosts),
+            *data.notes,
+            *dict.fromkeys(self._images.notes),
+        ]
+        self._started = {
+            host: complete_started(
+                bundle, state, {n: self._list_followed_ids(n, host) for n in self._local[host]}
+            )
+            for host, state in states.items()
+        }
         self._refilled = {*self._stopping, *(m.target for m in data.moves), *(r.host for r in data.renewals)}
         self.shipments = {
             host: self._pack(host, names)
@@ -132,10 +183,10 @@ class ProjectPlanner:
             if names or states[host].has_files
         }
 
-    def plan_project(self, files: Mapping[str, FileChanges], sources: Images) -> ProjectPlan:
+    def plan_project(self, files: Mapping[str, FileChanges]) -> ProjectPlan:
+        """Raises `Refused` for what would keep a service from starting."""
         bundle, states, data, options = self._bundle, self._states, self._data, self._options
-        images, new_images = plan_images(bundle, states, self._hosts, sources, self._kept, pull=options.pull)
-        starts = self._find_starts(files, new_images)
+        starts = self._find_starts(files)
         starting = list(dict.fromkeys(host for _, host in starts))
         rewritten = [
             host
@@ -152,10 +203,11 @@ class ProjectPlanner:
             removes_orphans=options.remove_orphans,
         )
         early, late = self._plan_removals(starting)
+        stops = self._clear_obstacles(starts, early)
         changes = make_plan(
-            *plan_records(bundle, states, placement, data, self._kept.tags),
+            *plan_records(bundle, states, placement, data, self._images.tags, self._started),
             *plan_data_stages(bundle, states, data, self._stopping, self._exclude_services),
-            Stage("removal", tuple(early)),
+            Stage("removal", (*early, *stops)),
             Stage("files", tuple(self._copy_control_files(host, self.shipments[host]) for host in rewritten)),
             *self._plan_starts(starts),
             Stage("clean-up", (*late, *self._plan_cleanup(files, starts, rewritten))),
@@ -176,9 +228,9 @@ class ProjectPlanner:
             *(found.describe() for found in unusual),
         ]
         return ProjectPlan(
-            bundle.name,
+            bundle,
             self._places,
-            make_plan(Stage("checks", checks), *images),
+            make_plan(Stage("checks", checks), *self._images.stages),
             changes,
             notes,
             foresee_containers(bundle, self._hosts),
@@ -186,7 +238,28 @@ class ProjectPlanner:
             unusual,
             find_changed_variables(bundle, states),
             last,
+            self._images,
+            list(find_broken_calls(bundle, self._hosts)),
         )
+
+    def _clear_obstacles(
+        self, starts: Collection[tuple[str, str]], removals: Sequence[RemoveServices]
+    ) -> list[StopServices]:
+        """Return the stops that free ports for other services. Raises `Refused` for all other obstacles."""
+        leaving = self._removed | {(step.host, name) for step in removals for name in step.services}
+        starting = [(host, name) for name, host in starts]
+        finder = ObstacleFinder(self._bundle, self._states, starting, leaving, self._around.neighbours)
+        raise_refusals(list(finder.list_refusals(self._data)))
+        return [
+            StopServices(
+                host,
+                "another service gets its port",
+                self._remote,
+                names,
+                self._states[host].list_running(names),
+            )
+            for host, names in group_by_key(finder.list_yielding()).items()
+        ]
 
     def _describe_adoption(self, starts: Mapping[tuple[str, str], str]) -> Iterator[str]:
         if adopted := sorted({host for (_, host), reason in starts.items() if reason == ADOPTED}):
@@ -196,7 +269,7 @@ class ProjectPlanner:
             )
 
     def _pack(self, host: str, names: Collection[str]) -> Shipment:
-        record = self._states[host].record | {"kept_images": self._kept.tags[host]}
+        record = self._states[host].record | {"kept_images": self._images.tags[host]}
         shipment = pack_services(self._bundle, names, record, self._name_volumes(host, names))
         shipment.named = {
             "replaced": shipment.locate_named(self._choices.replaced_paths),
@@ -209,9 +282,8 @@ class ProjectPlanner:
         return {key: named[key] for key in self._data.list_keys(*names) if key in named}
 
     def _verify(self, host: str) -> VerifyProject:
-        names, why = self._local[host], "a mistake must not reach the running project"
-        arriving = [name for name in names if self._data.moving.get(name, ("", ""))[1] == host]
-        return VerifyProject(host, why, self._remote, names, arriving, self.shipments[host])
+        why = "a mistake must not reach the running project"
+        return VerifyProject(host, why, self._remote, self._local[host], self.shipments[host])
 
     def _exclude_services(self, host: str, names: Collection[str]) -> CopyFiles:
         others = [name for name in self._local[host] if name not in names]
@@ -242,10 +314,10 @@ class ProjectPlanner:
                 shipment,
             )
 
-    def _plan_removals(self, starting: Collection[str]) -> tuple[list[Step], list[Step]]:
+    def _plan_removals(self, starting: Collection[str]) -> tuple[list[RemoveServices], list[RemoveServices]]:
         """Return the removals that must precede the starts, and those that follow them."""
-        early: list[Step] = []
-        late: list[Step] = []
+        early: list[RemoveServices] = []
+        late: list[RemoveServices] = []
         services = self._bundle.services
         for host, state in self._states.items():
             present = {c.service for c in state.containers if (host, c.service) not in self._removed}
@@ -278,9 +350,10 @@ class ProjectPlanner:
             for at in ([host] if host in self._hosts[other] else self._hosts[other])
         ]
 
-    def _find_starts(
-        self, files: Mapping[str, FileChanges], new_images: Collection[tuple[str, str]]
-    ) -> dict[tuple[str, str], str]:
+    def _list_followed_ids(self, name: str, host: str) -> list[str]:
+        return list_container_ids(self._states, self._list_followed(name, host))
+
+    def _find_starts(self, files: Mapping[str, FileChanges]) -> dict[tuple[str, str], str]:
         """Return the reason for each service and host on which Compose has to run."""
         affected = {
             host: find_affected(files[host].actions, shipment.scopes, shipment.users)
@@ -294,24 +367,29 @@ class ProjectPlanner:
                 self._list_followed(name, host),
             )
             containers = state.list_containers(name)
-            if not (last := state.record["started"].get(name)):
+            if not (last := self._started[host].get(name)):
                 starts[name, host] = ADOPTED if containers else "is new here"
                 continue
-            image = self._kept.get_image(self._bundle, host, name)
+            image = self._images.get_image(self._bundle, host, name)
             reasons = {
                 "has other data": (host, name) in self._removed or (host, name) in self._data.restarted,
-                "has other settings": (last["settings"], last["content"])
-                != (service.settings, service.content),
+                "has other settings": (last["settings"], last["content"], last["inputs"])
+                != (service.settings, service.content, state.inputs.get(name, "")),
                 "has other files": name in affected[host] or name in state.record["outdated"],
-                "may have another image": (host, image) in new_images,
-                "has another image": any(c.image_id != state.images.get(image) for c in containers),
+                "may have another image": any(
+                    (host, used) in self._images.changed for used in (image, *service.volume_images.values())
+                ),
+                "has another image": any(c.image_id != state.get_image(image).id for c in containers),
                 "restarts with a dependency": any((other, at) in starts for at, other in followed)
-                or last["follows"] != list_container_ids(self._states, followed),
+                or is_replaced(last["follows"], self._list_followed_ids(name, host)),
                 "is not ready": not last["is_ready"]
                 or (name not in self._jobs and sum(c.is_ready for c in containers) < service.replicas),
             }
             if reason := next((reason for reason, holds in reasons.items() if holds), ""):
                 starts[name, host] = reason
+        for name in sorted(self._jobs) if starts else ():
+            for host in self._hosts[name]:
+                starts.setdefault((name, host), "runs with each update")
         return starts
 
     def _plan_starts(self, starts: Mapping[tuple[str, str], str]) -> Iterator[Stage]:
@@ -332,15 +410,17 @@ class ProjectPlanner:
                 )
                 for turn, (_, _, host) in enumerate(ranked):
                     turns.setdefault(turn if name in updated else 0, []).append((host, name))
-            for pairs in turns.values():
+            for turn, pairs in turns.items():
+                # A failure must not spread to the replicas that still serve.
+                later = {name for host, name in turns.get(turn + 1, ()) if self._is_serving(name, host)}
                 steps: list[Step] = []
                 for host, names in group_by_key(pairs).items():
                     why = "; ".join(f"{name} {starts[name, host]}" for name in names)
                     steps += (*self._copy_mounted_files(host, names), self._start(host, names, why))
-                steps += self._await((host, name) for host, name in pairs if name in awaited)
+                steps += self._await([pair for pair in pairs if pair[1] in awaited], later)
                 yield Stage(" + ".join(dict.fromkeys(name for _, name in pairs)), tuple(steps))
         yield Stage(
-            "health", tuple(self._await((host, name) for name, host in starts if name not in awaited))
+            "health", tuple(self._await([(host, name) for name, host in starts if name not in awaited]))
         )
 
     def _is_serving(self, name: str, host: str) -> bool:
@@ -361,21 +441,30 @@ class ProjectPlanner:
             self._states[host].list_running(name for name in names if (host, name) not in self._removed),
             {n: (services[n].settings, services[n].content, self._bundle.digest_variables(n)) for n in names},
             {name: self._list_followed(name, host) for name in names},
+            {name: services[name].input_arguments for name in names},
             self._data.list_keys(*names),
             list(self._name_volumes(host, names)),
             self._deployed,
             # Without the option, Compose would run a finished job again.
-            no_deps=host not in self._old_compose or bool(self._jobs & reached.difference(names)),
+            no_deps=not self._around.has_old_compose(host) or bool(self._jobs & reached.difference(names)),
         )
 
-    def _await(self, pairs: Iterable[tuple[str, str]]) -> Iterator[Step]:
+    def _find_role(self, name: str) -> str:
+        if name in self._jobs:
+            return JOB
+        if name in self._bundle.find_awaited(HEALTH_CONDITION):
+            return AWAITED
+        has_run = any(state.runs(name) for state in self._states.values())
+        return SERVER if has_run or self._bundle.services[name].ports else ""
+
+    def _await(self, pairs: Iterable[tuple[str, str]], required: Collection[str] = ()) -> Iterator[Step]:
         for host, names in group_by_key(pairs).items():
             yield AwaitServices(
                 host,
                 "a failure stops the run",
                 self._remote,
-                names,
-                sorted(self._jobs),
+                {name: self._find_role(name) for name in names},
+                sorted(self._bundle.find_optional().intersection(names).difference(required)),
                 self._options.seconds,
             )
 

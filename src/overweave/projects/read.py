@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -15,66 +14,81 @@ from overweave.agent.model.shipping import (
     READ_ONLY,
     WRITABLE,
 )
-from overweave.core.compose import ComposeProject, ComposeSource
+from overweave.core.compose import ComposeSource
 from overweave.core.grouping import group_by_key
-from overweave.inventory.compose.loader import ProjectLoader
-from overweave.inventory.compose.normalize import (
-    index_settings,
-    is_true,
-    require_resolved,
-    resolve_path,
-)
+from overweave.inventory.compose.normalize import index_settings, is_true, require_list, resolve_path
 from overweave.inventory.compose.placement import find_dependencies
-from overweave.inventory.compose.read import find_project_files
-from overweave.inventory.compose.storage import find_outermost, find_storage, get_volume_name, is_config_file
+from overweave.inventory.compose.ports import list_fixed_ports
+from overweave.inventory.compose.read import find_project_files, resolve_whole_project, summarize_project
+from overweave.inventory.compose.storage import (
+    find_device,
+    find_outermost,
+    find_storage,
+    get_volume_name,
+    is_config_file,
+    is_external_volume,
+)
 from overweave.inventory.compose.text import INSTALL_HINT, ComposeError, get_location, read_project_file
 from overweave.inventory.compose.variables import (
     IS_COMPLETE,
     find_variable_names,
     iter_assignments,
+    read_raw_variables,
     read_variables,
 )
 from overweave.remote.facts.docker.engine import DATA_FOLDERS
 
-from .local_files import FileScanner, LocalDatabase, Tree, make_unreadable_error
-from .model import RENAMED, Build, Bundle, Mount, Service, Storage
+from .builds import Attachments, BuildReader, select_built_services
+from .images.names import IMAGE_NAME, ImageNames, read_pull_policy
+from .local_files import FileScanner, LocalDatabase, Tree, list_signatures, make_unreadable_error
+from .model import RENAMED, Bundle, Mount, Service, Storage
 from .remote import RemoteProject
 from .variables import ProjectVariables, pick_secrets
 
 ATTACHMENTS = ("secrets", "configs")
-SERVICE_NAME, IMAGE_NAME = re.compile(r"[\w.-]+", re.ASCII), re.compile(r"\w[\w./:@-]*(?<![:/])", re.ASCII)
+SERVICE_NAME = re.compile(r"[\w.-]+", re.ASCII)
+HOST_NAMES = re.compile(r"host-gateway|\b172\.17\.0\.1\b")
+OWN_NUMBERS = ("ports", "expose", "healthcheck", "labels", "image", "user")
+"""The keys whose numbers name no other service's port."""
 
 
-def read_bundle(source: ComposeSource, summary: ComposeProject) -> Bundle:
-    """Read a project whose networks are in ``summary``. Raises `ComposeError`."""
+def read_bundle(source: ComposeSource, hosts: Sequence[str], builds: bool | None = None) -> Bundle:
+    """Read a project for these hosts. ``builds`` is True with --build, and False with --no-build. Raises
+    `ComposeError`."""
     try:
-        return _BundleReader(source, summary).read_bundle()
+        return _BundleReader(source, hosts, builds).read_bundle()
     except OSError as e:
         raise make_unreadable_error(e) from e
     except ComposeError as e:
-        e.hint = e.hint.replace(INSTALL_HINT, "`up` needs local files, each with one document")
+        if e.hint == INSTALL_HINT:
+            e.hint = "`up` needs local files, each with one document"
         raise
 
 
 class _BundleReader:
-    def __init__(self, source: ComposeSource, summary: ComposeProject) -> None:
-        self._summary, self._found = summary, find_project_files(source)
+    def __init__(self, source: ComposeSource, hosts: Sequence[str], builds: bool | None) -> None:
+        self._found, self._builds = find_project_files(source), builds
         self._folder = Path(os.path.abspath(self._found.files[0].parent))
         self._variables = ProjectVariables(self._found.env_files, self._folder)
-        self._loader, self._scanner = ProjectLoader(("volumes", *ATTACHMENTS)), FileScanner()
-        files = [Path(os.path.abspath(path)) for path in self._found.files]
-        self._model = self._loader.resolve_project(
-            files, summary.name, self._variables.values, self._found.profiles
-        )
-        self._notes = list(summary.notes)
+        self._model, self._loader = resolve_whole_project(self._found, source.project, self._variables.values)
+        self._resolve_inner_links()
+        self._summary = summarize_project(self._model, self._found, self._loader, hosts)
+        self._notes = list(self._summary.notes)
         self._secrets: set[str] = set()
-        self._builds: dict[str, Build] = {}
-        self._trees = self._scan_mounted_paths()
+        self._scanner, self._names = FileScanner(), ImageNames(self._model)
+        self._trees: dict[Path, tuple[str, Tree]] = {}
 
     def read_bundle(self) -> Bundle:
+        built = {} if self._builds is False else select_built_services(self._model)
+        self._scanner.follow_links(self._list_needed_paths(built), self._folder)
+        trees = self._scan_mounted_paths()
+        reader = BuildReader(built, self._folder, self._scanner, self._variables, self._names)
+        self._trees = {path: (scope, self._scanner.hash_tree(tree)) for path, (scope, tree) in trees.items()}
         services = {
             str(name): self._read_service(name, body) for name, body in self._model["services"].items()
         }
+        policies = {name: read_pull_policy(name, body, self._builds) for name, body in built.items()}
+        builds = reader.read_builds(policies, self._read_attachments)
         self._collect_variables()
         variables = self._variables
         used = variables.add_sources(
@@ -95,11 +109,33 @@ class _BundleReader:
             profiles=self._found.profiles,
             variables=variables,
             services=services,
-            inactive=self._model["inactive"],
-            builds=self._builds,
+            inactive=list(self._model["inactive"]),
+            builds=builds,
             storage=self._find_storage(),
             notes=self._notes,
         )
+
+    def _resolve_inner_links(self) -> None:
+        """Let a mount that leads through a link in another mounted folder name the real path, since that
+        folder arrives with the link."""
+        mounts = [mount for _, mount in self._list_mounts() if isinstance(mount["source"], Path)]
+        tops = {mount["source"] for mount in mounts}
+        for mount in mounts:
+            parts = (mount["source"], *mount["source"].parents)
+            if any(part.is_symlink() and not tops.isdisjoint(part.parents) for part in parts):
+                real = os.path.relpath(os.path.realpath(mount["source"]), os.path.realpath(self._folder))
+                mount.update(source=Path(os.path.normpath(self._folder / real)), is_resolved=True)
+
+    def _list_needed_paths(self, built: Mapping[str, Any]) -> Iterator[Path]:
+        """Yield the local paths that Compose opens, apart from mounts."""
+        paths: list[object] = [*self._loader.documents, *self._loader.env_files]
+        paths += (entry.get("file") for section in ATTACHMENTS for entry in self._model[section].values())
+        paths += (find_device(self._model, mount) for _, mount in self._list_mounts())
+        for body in self._model["services"].values():
+            paths += (*(body.get("env_file") or ()), *(body.get("label_file") or ()))
+        for build in (body["build"] for body in built.values()):
+            paths += (build.get("context"), *(build.get("additional_contexts") or {}).values())
+        return (path for path in paths if isinstance(path, Path) and path.exists())
 
     def _relate(self, path: Path | str) -> str:
         return os.path.relpath(path, self._folder) if isinstance(path, Path) else path
@@ -108,7 +144,8 @@ class _BundleReader:
         return f"{kind}:{RENAMED.get(self._relate(source), self._relate(source))}"
 
     def _scan_files(self, paths: Iterable[Path | str]) -> Tree:
-        return {self._relate(path): self._scanner.scan_file(path) for path in paths if isinstance(path, Path)}
+        local = (path for path in paths if isinstance(path, Path))
+        return self._scanner.hash_tree({self._relate(path): self._scanner.scan_file(path) for path in local})
 
     def _list_mounts(self) -> list[tuple[str, dict[str, Any]]]:
         return [
@@ -119,9 +156,8 @@ class _BundleReader:
 
     def _scan_mounted_paths(self) -> dict[Path, tuple[str, Tree]]:
         """Return the scope and the files of each relative path that is mounted."""
-        mounts = group_by_key(
-            (mount["source"], mount) for _, mount in self._list_mounts() if isinstance(mount["source"], Path)
-        )
+        sources = ((find_device(self._model, m) or m["source"], m) for _, m in self._list_mounts())
+        mounts = group_by_key((path, mount) for path, mount in sources if isinstance(path, Path))
         trees: dict[Path, tuple[str, Tree]] = {}
         # Inner paths come first, so that an outer one skips what they skip.
         for path in sorted(mounts, reverse=True):
@@ -148,13 +184,19 @@ class _BundleReader:
         return trees
 
     def _read_service(self, name: str, body: dict[str, Any]) -> Service:
-        image = str(
-            body.get("image") or (f"{self._summary.name}-{name}".lower() if body.get("build") else "")
-        )
+        image = self._names.get_image(name)
+        volume_images = {
+            target: self._names.get_volume_image(str(mount["source"]))
+            for target, mount in (body.get("volumes") or {}).items()
+            if mount.get("type") == "image"
+        }
+        hooks = map(index_settings, require_list(body.get("pre_start"), f"service {name}: pre_start"))
+        hook_images = {self._names.unify(str(hook.get("image") or "")) for hook in hooks} - {"", image}
+        images = (*volume_images.values(), *hook_images, *(() if body.get("provider") else [image]))
         replicas = "0" if body.get("provider") else str(body.get("scale") or 1)
         for what, is_valid in (
             ("name", SERVICE_NAME.fullmatch(name)),
-            ("image", body.get("provider") or IMAGE_NAME.fullmatch(image)),
+            ("image", all(map(IMAGE_NAME.fullmatch, images))),
             ("number of replicas", replicas.isdecimal()),
         ):
             if not is_valid:
@@ -162,8 +204,6 @@ class _BundleReader:
                     f"{get_location(name, '')}: service {name} has no valid {what}",
                     hint="correct it, or set the variables in it",
                 )
-        if body.get("build") and image not in self._builds:
-            self._builds[image] = self._read_build(name, body)
         env_files = body.get("env_file") or {}
         present = [
             path
@@ -183,7 +223,7 @@ class _BundleReader:
         )
         attached, content, variables = self._read_attachments(body)
         environment: dict[str, object] = {}
-        variables |= self._read_env_files(present, environment)
+        variables |= self._read_env_files({path: env_files[path] for path in present}, environment)
         for definition in body["definitions"]:
             environment |= index_settings(definition.body.get("environment"))
             variables |= definition.variables
@@ -191,10 +231,14 @@ class _BundleReader:
         mounts = {target: self._read_mount(mount) for target, mount in (body.get("volumes") or {}).items()}
         endpoints = map(index_settings, (body.get("networks") or {}).values())
         networks = tuple(self._summary.network_names.get(key, key) for key in body.get("networks") or ())
+        settings = [{k: v for k, v in d.body.items() if k not in OWN_NUMBERS} for d in body["definitions"]]
+        text = str([settings, environment, self._variables.get_values(variables)])
         return Service(
             image=image,
             platform=str(body.get("platform") or ""),
-            always_pulls=body.get("pull_policy") == "always",
+            pull_policy=read_pull_policy(name, body, self._builds),
+            volume_images=volume_images,
+            hook_images=tuple(sorted(hook_images)),
             replicas=int(replicas),
             dependencies={
                 str(other): needed
@@ -215,7 +259,7 @@ class _BundleReader:
             ),
             settings=self._variables.compute_digest(
                 [definition.body for definition in body["definitions"]],
-                _list_signatures(inputs),
+                list_signatures(inputs),
                 self._variables.get_values(variables),
                 [mount.key for mount in mounts.values()],
                 networks,
@@ -228,12 +272,43 @@ class _BundleReader:
             },
             networks=networks,
             is_in_host_network=body.get("network_mode") == "host",
+            ports=tuple(list_fixed_ports(body)),
+            container_name=str(body.get("container_name") or ""),
+            host_paths=frozenset(self._list_host_paths(body)),
+            host_inputs=tuple(p for p in (*env_files, *(body.get("label_file") or ())) if isinstance(p, str)),
+            external_volumes=tuple(
+                mount.key[7:] for mount in mounts.values() if is_external_volume(self._model, mount.written)
+            ),
+            calls_host=body.get("network_mode") == "host" or bool(HOST_NAMES.search(text)),
+            numbers=frozenset(re.findall(r"(?<![\w.])\d{2,5}(?![\w.])", text)),
         )
+
+    def _list_host_paths(self, body: Mapping[str, Any]) -> Iterator[str]:
+        """Yield the paths that are not shipped, and without which a service can't start."""
+        paths = [
+            p for p, entry in (body.get("env_file") or {}).items() if is_true(entry.get("required", True))
+        ]
+        paths += body.get("label_file") or ()
+        paths += (
+            self._model[kind].get(key, {}).get("file") for kind in ATTACHMENTS for key in body.get(kind) or ()
+        )
+        for device in require_list(body.get("devices"), "devices"):
+            paths.append(device.get("source") if isinstance(device, dict) else str(device).partition(":")[0])
+        yield from (path for path in paths if isinstance(path, str) and path.startswith(("/", "~")))
+        for mount in (body.get("volumes") or {}).values():
+            is_created = is_true(index_settings(mount.get("bind")).get("create_host_path", True))
+            path = find_device(self._model, mount) or ("" if is_created else mount["source"])
+            if path and not (isinstance(path, Path) and self._trees[path][1]):
+                yield self._relate(path)
 
     def _read_mount(self, mount: dict[str, Any]) -> Mount:
         source, kind = mount["source"], mount.get("type")
+        if isinstance(device := find_device(self._model, mount), Path):
+            return Mount(mount, self._make_key("path", device), *self._trees[device])
         if kind == "bind":
-            return Mount(mount, self._make_key("path", source), *self._trees.get(source, ("", {})))
+            written = {key: value for key, value in mount.items() if key != "is_resolved"}
+            scope, tree = self._trees.get(source, ("", {}))
+            return Mount(written, self._make_key("path", source), scope, tree, "is_resolved" in mount)
         return Mount(
             mount,
             f"volume:{get_volume_name(self._model, source)}" if kind == "volume" and source else "",
@@ -241,62 +316,42 @@ class _BundleReader:
             {},
         )
 
-    def _read_env_files(self, paths: Sequence[Path], lines: dict[str, object]) -> set[str]:
+    def _read_env_files(self, files: Mapping[Path, Mapping[str, Any]], lines: dict[str, object]) -> set[str]:
         """Note the secrets in env files, add each assignment to ``lines``, and return the variables that the
         files take from outside."""
         names: set[str] = set()
-        for path in paths:
-            # With `format: raw`, the file has another grammar. Compose judges it on the host.
-            with contextlib.suppress(ComposeError):
-                for match, _ in iter_assignments(path):
-                    names |= {match["name"]} if match.lastgroup == "name" else find_variable_names(match[0])
-                    lines[match["name"]] = match[0].strip()
-                self._secrets |= pick_secrets(read_variables([path], {IS_COMPLETE: ""}))
+        for path, entry in files.items():
+            if entry.get("format") == "raw":
+                lines |= (raw := read_raw_variables(path))
+                names.update(name for name, value in raw.items() if value is None)
+                self._secrets |= pick_secrets(raw)
+                continue
+            for match, _ in iter_assignments(path):
+                names |= {match["name"]} if match.lastgroup == "name" else find_variable_names(match[0])
+                lines[match["name"]] = match[0].strip()
+            self._secrets |= pick_secrets(read_variables([path], {IS_COMPLETE: ""}))
         return names
 
-    def _read_attachments(self, body: Mapping[str, Any]) -> tuple[dict[str, Tree], list[object], set[str]]:
+    def _read_attachments(self, body: Mapping[str, Any]) -> Attachments:
         """Return the files, the inline content and the variables of a service's or build's secrets and
         configs."""
         files, content, variables = {}, [], set()
         for section, key in ((kind, name) for kind in ATTACHMENTS for name in body.get(kind) or ()):
-            require_resolved(entry := self._model[section].get(key) or {})
+            entry = self._model[section].get(key) or {}
             content.append(entry.get("content"))
             if variable := entry.get("environment"):
                 variables.add(str(variable))
                 self._secrets |= pick_secrets({section: self._variables.values.get(str(variable))})
             if isinstance(path := entry.get("file"), Path):
-                files[self._relate(path)] = self._scanner.scan_tree(path)
+                files[self._relate(path)] = self._scanner.hash_tree(self._scanner.scan_tree(path))
                 if section == "secrets" and is_config_file(path):
                     self._secrets |= pick_secrets({section: read_project_file(path, any_bytes=True)})
         return files, [*content, self._variables.get_values(variables)], variables
 
-    def _read_build(self, name: str, body: dict[str, Any]) -> Build:
-        build = body["build"]
-        trees, _, variables = self._read_attachments(build)
-        for context in (
-            build.get("context") or build["folder"],
-            *(build.get("additional_contexts") or {}).values(),
-        ):
-            if isinstance(context, Path):
-                trees[self._relate(context)] = self._scanner.scan_context(
-                    context, str(build.get("dockerfile") or "Dockerfile")
-                )
-        files = {
-            os.path.normpath(f"{top}/{path}"): file
-            for top, tree in trees.items()
-            for path, file in tree.items()
-        }
-        variables |= {key for key, value in (build.get("args") or {}).items() if value is None}
-        written = [definition.body.get("build") for definition in body["definitions"]]
-        digest = self._variables.compute_digest(
-            written, body.get("platform"), _list_signatures(files), self._variables.get_values(variables)
-        )
-        return Build(str(name), digest, files, frozenset(variables))
-
     def _collect_variables(self) -> None:
         """Sort the variables of the files into those that all hosts need, and those of single services."""
         variables = self._variables
-        variables.common |= self._read_env_files(self._loader.env_files, {})
+        variables.common |= self._read_env_files({path: {} for path in self._loader.env_files}, {})
         for document in self._loader.documents.values():
             variables.mentioned |= find_variable_names(document)
             for part in (document, *map(index_settings, index_settings(document.get("services")).values())):
@@ -337,8 +392,3 @@ class _BundleReader:
             )
             for key, found in users.items()
         }
-
-
-def _list_signatures(files: Tree) -> dict[str, tuple[str, bool]]:
-    """Return the content of each file, and whether it is executable. Other modes depend on the umask."""
-    return {path: (file.signature, bool(file.mode & 0o100)) for path, file in files.items()}

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from copy import deepcopy
 from typing import Any
 
-from overweave.agent.model.placement import ARRIVED, LEFT, OWN, CopyDetails, Placement
+from overweave.agent.model.placement import ARRIVED, LEFT, OWN, CopyDetails, Placement, Started, is_replaced
 from overweave.core.grouping import group_by_key
 from overweave.remote.steps import Stage
 
@@ -66,6 +66,7 @@ def plan_records(
     placement: Placement,
     data: DataPlan,
     kept_images: Mapping[str, Mapping[str, list[str]]],
+    started: Mapping[str, Mapping[str, Started]],
 ) -> Iterator[Stage]:
     """Yield the stages that record the placement. A later run holds the hosts' marks against it, and takes a
     host without a record for one that was reinstalled, so those come first."""
@@ -84,7 +85,7 @@ def plan_records(
             "host": host,
             "placement": placement,
             "kept_images": kept_images[host],
-            "started": _add_variables(bundle, state),
+            "started": started[host],
         }
         if state.has_new_facts or any(value != dict(record)[name] for name, value in own.items()):
             second.append(RecordPlacement(host, "`check` and later runs go by it", bundle.remote, own))
@@ -107,12 +108,19 @@ def _correct_marks(host: str, state: HostState, data: DataPlan) -> dict[str, Any
     return {"data": marks, "details": details}
 
 
-def _add_variables(bundle: Bundle, state: HostState) -> dict[str, Any]:
-    """Return what the services were started with, and the present variables of those that don't change."""
+def complete_started(
+    bundle: Bundle, state: HostState, follows: Mapping[str, list[str]]
+) -> dict[str, Started]:
+    """Return what a host's services were started with, and add what is new without calling for a restart.
+    ``follows`` has each one's present `Started.follows`."""
     started = deepcopy(state.record["started"])
-    for name, last in started.items():
-        if (service := bundle.services.get(name)) and service.settings == last["settings"]:
+    for name in started.keys() & follows.keys():
+        last = started[name]
+        if bundle.services[name].settings == last["settings"]:
             last["variables"] = bundle.digest_variables(name)
+        if follows[name] and not is_replaced(last["follows"], follows[name]):
+            last["follows"] = follows[name]
+        last.setdefault("inputs", state.inputs.get(name, ""))
     return started
 
 

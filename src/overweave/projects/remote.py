@@ -98,13 +98,13 @@ class Request:
         while True:
             kind, data = self._read_frame()
             if kind == FAILED:
-                message, *output = self._decode(data)
-                lines = self._project.redact("".join(output)).splitlines()
+                message, output, hint = (*self._decode(data), "", "")[:3]
+                lines = self._project.redact(output).splitlines()
                 details = "".join(f"\n    {to_safe_line(line)}" for line in lines)
                 raise OverweaveError(
                     to_safe_line(message) + (details and f":{details}"),
                     host=self._host,
-                    hint=CommandFailed.usual_hint,
+                    hint=to_safe_line(hint, 500) or CommandFailed.usual_hint,
                 )
             if kind not in (NOTE, BUSY):
                 return kind, data

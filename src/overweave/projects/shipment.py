@@ -18,6 +18,7 @@ from overweave.agent.model.placement import (
 from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.agent.model.shipping import (
     CONTROL,
+    LINK,
     READ_ONLY,
 )
 from overweave.core.errors import Refused
@@ -28,6 +29,11 @@ from .model import ENV_FILE, GUARD_FILE, OVERRIDE_FILE, RENAMED, Build, Bundle, 
 HEADER = "# Written by `overweave up`, so that Compose runs only this host's services.\n"
 GUARD = "x-overweave: ${OVERWEAVE_GUARD:?run Compose in the project folder itself, and without --env-file}\n"
 """Compose reads this file only if it has missed COMPOSE_FILE in .env, and would then start all services."""
+MAX_LINKS = 40
+UNUSED_IN_BUILDS = (
+    *("env_file", "label_file", "volumes_from", "network_mode", "pid", "ipc"),
+    *("depends_on", "links", "profiles"),
+)
 
 
 @dataclass(repr=False)
@@ -57,6 +63,19 @@ class Shipment:
     def locate(self, path: str) -> str:
         return os.path.normpath(os.path.join(self.folder, path))
 
+    def follow_links(self, path: str) -> str:
+        """Return where a path of the host leads, through the links among the files."""
+        followed = ""
+        for part in path.split("/")[1:]:
+            followed = f"{followed}/{part}"
+            for _ in range(MAX_LINKS):
+                if not (file := self.files.get(followed)) or not file.signature.startswith(LINK):
+                    break
+                followed = os.path.normpath(
+                    os.path.join(os.path.dirname(followed), file.signature[len(LINK) :])
+                )
+        return followed
+
     def add_tree(self, top: str, source: str, tree: Tree, scope: str, service: str) -> None:
         self.files |= {os.path.normpath(f"{top}/{name}"): file for name, file in tree.items()}
         self.scopes[top], self.sources[top] = scope, source
@@ -75,7 +94,7 @@ class Shipment:
 
     def add_control_file(self, name: str, file: LocalFile) -> None:
         """Add a file for Compose. Only Docker's users can read it, unless a container mounts it, too."""
-        path = self.locate(name)
+        path = self.locate(name) if name in RENAMED else self.follow_links(self.locate(name))
         self.files[path] = replace(
             self.files.get(path, LocalFile(b"", "")), source=file.source, signature=file.signature
         )
@@ -83,7 +102,9 @@ class Shipment:
 
     def move_to_scratch(self) -> Shipment:
         """Return Compose's files at a temporary place."""
-        files = {SCRATCH_FOLDER + path: self.files[path] for path in self.control_paths}
+        links = (path for path, file in self.files.items() if file.signature.startswith(LINK))
+        paths = [*self.control_paths, *links]
+        files = {SCRATCH_FOLDER + path: self.files[path] for path in paths}
         return Shipment(SCRATCH_FOLDER + self.folder, files, dict.fromkeys(files, CONTROL))
 
 
@@ -116,12 +137,14 @@ def pack_services(
         service = bundle.services[name]
         control |= service.inputs
         variables |= service.variables
-        for path, tree in service.attached.items():
-            shipment.add_tree(shipment.locate(path), path, tree, READ_ONLY, name)
-        for mount in (mount for mount in service.mounts.values() if mount.scope):
-            shipment.add_tree(
-                locate_mount(record, mount.key[5:]), mount.key[5:], mount.tree, mount.scope, name
-            )
+    attached = ((path, tree, name) for name in names for path, tree in bundle.services[name].attached.items())
+    trees = [(shipment.locate(path), path, tree, READ_ONLY, name) for path, tree, name in attached]
+    for name in names:
+        mounts = (mount for mount in bundle.services[name].mounts.values() if mount.scope)
+        trees += ((locate_mount(record, m.key[5:]), m.key[5:], m.tree, m.scope, name) for m in mounts)
+    # An outer folder may have a link on the way to an inner one.
+    for top, source, tree, scope, name in sorted(trees, key=lambda entry: entry[0]):
+        shipment.add_tree(shipment.follow_links(top), source, tree, scope, name)
     for old in (locate_mount(record, path) for path in (*bundle.documents, ENV_FILE)):
         if old not in shipment.users and not is_within(old, ROOT):
             # An adopted folder keeps the user's own Compose files.
@@ -131,8 +154,21 @@ def pack_services(
     for path, file in control.items():
         shipment.add_control_file(RENAMED.get(path, path), file)
     files = [*(RENAMED.get(path, path) for path in bundle.files), OVERRIDE_FILE]
-    changes = {name: list(_override_service(bundle, name, record, anonymous)) for name in names}
-    volumes = {name: {"name": name, "external": True} for name in sorted(anonymous.values())}
+    changes = {
+        name: [
+            *_override_service(bundle, name, record, anonymous),
+            *_override_dependencies(bundle, name, names),
+        ]
+        for name in names
+    }
+    volumes: dict[str, object] = {
+        name: {"name": name, "external": True} for name in sorted(anonymous.values())
+    }
+    for mount in (mount for name in names for mount in bundle.services[name].mounts.values()):
+        if mount.scope and mount.written["type"] == "volume":
+            volumes[mount.written["source"]] = {
+                "driver_opts": {"device": locate_mount(record, mount.key[5:])}
+            }
     override = _render_override(bundle, changes) + (f"volumes: {_to_yaml(volumes)}\n" if volumes else "")
     for path, text in {
         OVERRIDE_FILE: override,
@@ -155,21 +191,24 @@ def pack_builds(bundle: Bundle, builds: Iterable[Build]) -> Shipment:
     shipment = Shipment(
         "/".join((SCRATCH_FOLDER, "sources", *bundle.folder)), scopes={SCRATCH_FOLDER: READ_ONLY}
     )
-    files, variables = dict(bundle.documents), set[str]()
+    files, variables = list(bundle.documents.items()), set[str]()
+    changes: dict[str, list[str]] = {}
     for build in builds:
-        files |= build.files
+        files += build.files.items()
         variables |= build.variables
-    unused = [
-        f"{key}: !reset null"
-        for key in ("env_file", "label_file", "volumes_from", "network_mode", "pid", "ipc")
-    ]
-    changes = {name: unused for name, service in bundle.services.items() if service.has_build}
+        changes[build.service] = [f"{key}: !reset null" for key in UNUSED_IN_BUILDS]
+        if build.platforms[1:]:
+            # `docker compose build` would build them all, and `up` builds only the one that runs.
+            changes[build.service].append("build: {platforms: !reset null}")
+    # A context or a Compose file may lie behind a link in another context.
+    shipment.files = {shipment.locate(path): file for path, file in files if file.signature.startswith(LINK)}
+    for path, file in (entry for entry in files if not entry[1].signature.startswith(LINK)):
+        shipment.files[shipment.follow_links(shipment.locate(path))] = file
     override = f"{SCRATCH_FOLDER}/{OVERRIDE_FILE}"
-    files[override] = LocalFile.from_text(_render_override(bundle, changes))
-    files[f"{SCRATCH_FOLDER}/{ENV_FILE}"] = LocalFile.from_text(
+    shipment.files[override] = LocalFile.from_text(_render_override(bundle, changes))
+    shipment.files[f"{SCRATCH_FOLDER}/{ENV_FILE}"] = LocalFile.from_text(
         _render_env_file(bundle, variables, [*bundle.files, override])
     )
-    shipment.files = {shipment.locate(path): file for path, file in files.items()}
     return shipment
 
 
@@ -186,21 +225,23 @@ def _render_override(bundle: Bundle, changes: dict[str, list[str]]) -> str:
     """Return a Compose file that keeps only the services in ``changes``, and gives them these lines."""
     lines = []
     for name in (*bundle.services, *bundle.inactive):
-        if name not in changes:
+        if (own := changes.get(name)) is None:
             lines.append(f"  {json.dumps(name)}: !reset null")
-            continue
-        service, own = bundle.services[name], list(changes[name])
-        if service.dependencies.keys() - changes.keys() or bundle.inactive:
-            local = {
-                other: needed._asdict() for other, needed in service.dependencies.items() if other in changes
-            }
-            links = [link for link in service.links if link.partition(":")[0] in changes]
-            own += (
-                f"{key}: !override {_to_yaml(value)}" if value else f"{key}: !reset null"
-                for key, value in (("depends_on", local), ("links", links))
-            )
-        lines += (f"  {json.dumps(name)}:{'' if own else ' {}'}", *(f"    {line}" for line in own))
+        else:
+            lines += (f"  {json.dumps(name)}:{'' if own else ' {}'}", *(f"    {line}" for line in own))
     return "services:\n" + "".join(f"{line}\n" for line in lines)
+
+
+def _override_dependencies(bundle: Bundle, name: str, present: Collection[str]) -> Iterator[str]:
+    """Yield the settings that keep only a service's dependencies on the same host."""
+    service = bundle.services[name]
+    if service.dependencies.keys() - {*present} or bundle.inactive:
+        local = {
+            other: needed._asdict() for other, needed in service.dependencies.items() if other in present
+        }
+        links = [link for link in service.links if link.partition(":")[0] in present]
+        for key, value in (("depends_on", local), ("links", links)):
+            yield f"{key}: !override {_to_yaml(value)}" if value else f"{key}: !reset null"
 
 
 def _override_service(
@@ -209,15 +250,22 @@ def _override_service(
     """Yield the settings of a service that differ on the host."""
     service = bundle.services[name]
     if service.has_build:
-        yield from ("build: !reset null", f"image: {_to_yaml(service.image)}", "pull_policy: never")
-    elif name in record["kept_images"]:
-        yield from (f"image: {_to_yaml(record['kept_images'][name][1])}", "pull_policy: never")
+        yield "build: !reset null"
+    if service.has_build or name in record["kept_images"]:
+        image = record["kept_images"].get(name, [service.image])[-1]
+        yield from (f"image: {_to_yaml(image)}", "pull_policy: never")
     if any(entry["path"] in RENAMED for entry in service.env_files):
         entries = [entry | {"path": RENAMED.get(entry["path"], entry["path"])} for entry in service.env_files]
         yield f"env_file: !override {_to_yaml(entries)}"
     mounts = [
-        _redirect_mount(mount, record) for mount in service.mounts.values() if mount.key.startswith("path:")
+        _redirect_mount(mount, record)
+        for mount in service.mounts.values()
+        if mount.written.get("type") == "bind"
     ]
+    for target, image in service.volume_images.items():
+        # The source may name a service that is on another host.
+        if (written := service.mounts[target].written)["source"] != image:
+            mounts.append({**written, "source": image})
     prefix = f"anonymous:{name}:"
     mounts += (
         f"{anonymous[key]}:{key.removeprefix(prefix)}" for key in sorted(anonymous) if key.startswith(prefix)
@@ -240,7 +288,8 @@ def _redirect_mount(mount: Mount, record: ProjectRecord) -> object:
     """Return a mount with its path on the host, or None if the user's file has that already."""
     source = mount.key[5:]
     path = locate_mount(record, source)
-    if path == os.path.normpath(os.path.join(record["folder"], source)) and source not in RENAMED.values():
+    is_as_written = not mount.is_resolved and source not in RENAMED.values()
+    if is_as_written and path == os.path.normpath(os.path.join(record["folder"], source)):
         return None
     if "options" in mount.written:
         return ":".join((path, mount.written["target"], *mount.written["options"]))

@@ -7,12 +7,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field
 
 from overweave.agent.model.placement import Deployment, Started
-from overweave.agent.project.frames import ANSWER
 from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.remote.steps.base import HostStep, abbreviate_names, no_undo
 from overweave.remote.steps.context import StepContext
-from overweave.remote.steps.engine import ProvideImage
 
 from .data.copies import describe_data
 from .facts import HostState, survey_host
@@ -45,106 +43,15 @@ def explain_failure(hint: str) -> Iterator[None]:
 
 @frozen
 class VerifyProject(ProjectStep):
-    """The ``arriving`` services are about to stop on another host."""
-
     services: Sequence[str]
-    arriving: Sequence[str]
     shipment: Shipment = field(repr=False)
 
     def __str__(self) -> str:
-        ports = f", and check the ports of {', '.join(self.arriving)}" if self.arriving else ""
-        return f"let Compose check the files of {self.project.name}{ports}"
+        return f"let Compose check the files of {self.project.name}"
 
     def run(self, context: StepContext) -> None:
         scratch = self.shipment.move_to_scratch()
-        self._ship(
-            context,
-            "verify_files",
-            scratch,
-            folder=scratch.folder,
-            services=self.services,
-            arriving=self.arriving,
-        )
-
-
-@frozen
-class UploadServiceImage(ProvideImage):
-    undo = no_undo("services that have started from the image stay, too")
-
-
-@frozen
-class PullServiceImage(ProjectStep):
-    image: str
-    platform: str
-
-    def __str__(self) -> str:
-        return f"pull {self.image}"
-
-    def run(self, context: StepContext) -> None:
-        with explain_failure(
-            "no service was replaced. Check the name; for a private image, run `docker login` on the host"
-        ):
-            self._call(context, "pull_image", image=self.image, platform=self.platform)
-
-
-@frozen
-class BuildImages(ProjectStep):
-    """Build images. Each of ``builds`` is a service, its image and the digest of its sources."""
-
-    builds: Sequence[tuple[str, str, str]]
-    pull: bool
-    shipment: Shipment = field(repr=False)
-
-    def __str__(self) -> str:
-        return f"build {', '.join(image for _, image, _ in self.builds)}"
-
-    def run(self, context: StepContext) -> None:
-        self._ship(
-            context,
-            "build_images",
-            self.shipment,
-            folder=self.shipment.folder,
-            builds=self.builds,
-            pull=self.pull,
-        )
-
-
-@frozen
-class CopyImage(ProjectStep):
-    image: str
-    digest: str
-    source: str
-
-    def __str__(self) -> str:
-        return f"copy the image {self.image} from {self.source}"
-
-    def run(self, context: StepContext) -> None:
-        with (
-            self.project.open(context, self.source, "send_image", image=self.image) as sender,
-            self.project.open(
-                context, self.host, "receive_image", image=self.image, digest=self.digest
-            ) as receiver,
-        ):
-            receiver.send_streams([sender.read_chunks()], self.image)
-            receiver.expect(ANSWER)
-
-
-@frozen
-class CopyRunningImage(ProjectStep):
-    image_id: str
-    tag: str
-    source: str
-
-    def __str__(self) -> str:
-        return f"copy the image {self.tag} from {self.source}"
-
-    def run(self, context: StepContext) -> None:
-        with (
-            self.project.open(context, self.source, "send_image", image=self.image_id) as sender,
-            self.project.open(context, self.host, "receive_running_image", tag=self.tag) as receiver,
-        ):
-            receiver.send_streams([sender.read_chunks()], self.tag)
-            receiver.expect(ANSWER)
+        self._ship(context, "verify_files", scratch, folder=scratch.folder, services=self.services)
 
 
 @frozen
@@ -202,12 +109,14 @@ class StartServices(ServiceStep):
     """Run `docker compose up`.
 
     - ``digests``: each service's settings, content and variables, as in `Started`.
-    - ``follows``: for each service, the hosts and services after which it is recreated.
+    - ``follows``: for each service, the hosts and services after whose replacement it restarts.
+    - ``inputs``: each service's `Service.input_arguments`.
     - ``data``: the keys of the data that is this host's from now on; ``named`` as in `DataPlan`.
     """
 
     digests: Mapping[str, tuple[str, str, dict[str, str]]] = field(repr=False)
     follows: Mapping[str, Sequence[tuple[str, str]]]
+    inputs: Mapping[str, object]
     data: Sequence[str]
     named: Sequence[str]
     deployed: Deployment = field(repr=False)
@@ -228,6 +137,7 @@ class StartServices(ServiceStep):
                 follows=list_container_ids(states, self.follows[name]),
                 is_ready=False,
                 variables=variables,
+                inputs="",
             )
             for name, (settings, content, variables) in self.digests.items()
         }
@@ -235,6 +145,7 @@ class StartServices(ServiceStep):
             context,
             "start_services",
             services=services,
+            inputs=self.inputs,
             data=self.data,
             named=self.named,
             deployed=self.deployed,
@@ -250,19 +161,25 @@ def list_container_ids(states: Mapping[str, HostState], places: Sequence[tuple[s
 
 @frozen
 class AwaitServices(ProjectStep):
-    services: Sequence[str]
-    jobs: Sequence[str]
+    """Wait for services, each in its role. The run goes on after the failure of an ``optional`` one."""
+
+    roles: Mapping[str, str]
+    optional: Sequence[str]
     seconds: float
 
+    @property
+    def services(self) -> list[str]:
+        return list(self.roles)
+
     def __str__(self) -> str:
-        return f"wait for {', '.join(self.services)}"
+        return f"wait for {', '.join(self.roles)}"
 
     def run(self, context: StepContext) -> None:
         with explain_failure(
             "nothing after it was touched. Correct or revert the change, and run the same command again"
         ):
             self._call(
-                context, "await_services", services=self.services, jobs=self.jobs, seconds=self.seconds
+                context, "await_services", roles=self.roles, optional=self.optional, seconds=self.seconds
             )
 
 

@@ -6,11 +6,12 @@ import contextlib
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
-from overweave.agent.model.placement import ServiceContainer, make_empty_record
+from overweave.agent.model.placement import make_empty_record
 from overweave.agent.model.shipping import DATABASE, READ_ONLY, WRITABLE, WRITE
 from overweave.core.errors import OverweaveError, Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.frozen import frozen
+from overweave.core.grouping import group_by_key
 from overweave.core.protocols import Activity
 from overweave.core.wording import join_first_items
 from overweave.hosts.deployment import deploy_all_networks
@@ -23,12 +24,14 @@ from overweave.remote.apply.fleet_context import Done
 from overweave.remote.clients.image_archive import verify_archive
 from overweave.remote.facts.base.parsing import translate_parse_errors
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan, Stage, make_plan
+from overweave.remote.steps import Plan, Stage, Step, make_plan
 
 from .compose_program import (
-    FIRST_WITH_STABLE_HASH,
     MIN_VERSION,
+    HostCompose,
+    InstallBuildx,
     InstallCompose,
+    check_builders,
     check_compose,
     gather_compose,
 )
@@ -36,10 +39,11 @@ from .data.cases import Namesake
 from .data.choices import Choices
 from .data.namesakes import find_namesake
 from .data.stranded import Stranded, find_stranded
-from .facts import DataState, HostState, States, find_placement, group_by_project, survey_host
+from .facts import HostState, States, find_placement, group_by_project, survey_host
 from .model import RENAMED, Bundle
+from .obstacles import describe_needs, find_double_claims, find_missing_networks, list_claims
 from .placement import Wishes
-from .plan import FileChanges, ProjectPlan, ProjectPlanner, UpOptions
+from .plan import FileChanges, ProjectPlan, ProjectPlanner, Surroundings, UpOptions
 from .proxies import check_planned_proxies, give_fleet_socket, require_fleet_socket
 from .remote import NoPython
 from .shipment import choose_folder
@@ -61,7 +65,19 @@ class UpPlan:
     is_complete: bool
     unheard_of: Sequence[str]
 
-    def require_whole_fleet(self, facts: FleetFacts) -> None:
+    def require_fitting_fleet(self, facts: FleetFacts) -> None:
+        """Raise `Refused` for what only the facts about the networks can show."""
+        self._require_whole_fleet(facts)
+        created = {
+            facts.fleet.network.name,
+            *(network.name for network in facts.fleet.networks or () if network.is_fleet_wide),
+            *(network.name for project in self.projects for network in project.bundle.summary.networks),
+        }
+        raise_refusals(
+            [e for p in self.projects for e in find_missing_networks(p.bundle, p.hosts, facts, created)]
+        )
+
+    def _require_whole_fleet(self, facts: FleetFacts) -> None:
         """Raise `Refused` if a project that seems new may run on hosts that the user has not named."""
         if self.unheard_of and self.is_complete and (others := describe_control_plane(facts).unnamed_engines):
             options = " ".join(f"--start-empty {name}" for name in self.unheard_of)
@@ -80,9 +96,10 @@ class UpPlan:
         ]
 
     def list_warnings(self, facts: FleetFacts) -> list[Finding]:
-        return check_planned_proxies(
-            facts, [located for project in self.projects for located in project.containers]
-        )
+        """Return the reasons for which the application may not answer."""
+        containers = [located for project in self.projects for located in project.containers]
+        own = (finding for project in self.projects for finding in project.warnings)
+        return [*check_planned_proxies(facts, containers), *own]
 
 
 def plan_up(
@@ -90,9 +107,8 @@ def plan_up(
 ) -> UpPlan:
     """Plan all that follows the networks. Raises `Refused`."""
     session.progress("", Activity("comparing the projects with what the hosts run"))
-    compose, installs = gather_compose(session), session.wanted.install_docker
+    compose = gather_compose(session, builds=any(bundle.builds for bundle in bundles))
     engines = [host for host, found in compose.items() if found.has_docker]
-    old = [host for host in engines if compose[host].is_before(FIRST_WITH_STABLE_HASH)]
     projects, all_states, unheard_of = [], list[HostState](), list[str]()
     for bundle in bundles:
         states = _gather_states(session, bundle, engines, wishes[bundle.name])
@@ -103,24 +119,16 @@ def plan_up(
         if not any(state.containers or state.record["placement"]["serial"] for state in states.values()):
             namesake = _find_namesake(session, bundle, states, [other.name for other in bundles])
             unheard_of += _list_unanswered(bundle, options.choices.get(bundle.name, Choices()))
-        planner = ProjectPlanner(bundle, states, wishes[bundle.name], options, old, namesake)
+        neighbours = [other.name for other in bundles if other.name != bundle.name]
+        around = Surroundings(compose, session.fleet.images, neighbours, namesake)
+        planner = ProjectPlanner(bundle, states, wishes[bundle.name], options, around)
         files = _compare_files(session, bundle, states, planner)
-        projects.append(planner.plan_project(files, session.fleet.images))
+        projects.append(planner.plan_project(files))
         for image, archive in require_step_archives(projects[-1].preparation.steps).items():
             verify_archive(image, archive)
         all_states += states.values()
-    used = {
-        host: compose[host]
-        for project in projects
-        for place in project.places.values()
-        for host in place.hosts
-    }
-    raise_refusals(findings_to_refusals(check_compose(used, Severity.ERROR, installs=installs)))
-    packages = (
-        InstallCompose(host, "it starts the services", found.package_manager, ())
-        for host, found in used.items()
-        if found.has_docker and found.is_before(MIN_VERSION)
-    )
+    raise_refusals(list(find_double_claims(c for p in projects for c in list_claims(p.bundle, p.hosts))))
+    packages = _plan_packages(compose, projects, installs=session.wanted.install_docker)
     parts = [*(project.preparation for project in projects), *(project.changes for project in projects)]
     return UpPlan(
         projects,
@@ -129,6 +137,27 @@ def plan_up(
         is_complete=all(state.machine for state in all_states),
         unheard_of=unheard_of,
     )
+
+
+def _plan_packages(
+    compose: Mapping[str, HostCompose], projects: Sequence[ProjectPlan], *, installs: bool
+) -> list[Step]:
+    """Return the steps that install Compose and buildx where they are needed. Raises `Refused` unless the run
+    ``installs``."""
+    used = {host: compose[host] for project in projects for hosts in project.hosts.values() for host in hosts}
+    builds = group_by_key(
+        (h, b) for project in projects for h, own in project.images.builds.items() for b in own
+    )
+    findings = check_compose(used, Severity.ERROR, installs=installs)
+    findings += check_builders(compose, builds, Severity.ERROR, installs=installs)
+    raise_refusals(findings_to_refusals(findings))
+    steps: list[Step] = []
+    for host, found in used.items():
+        if found.has_docker and found.is_before(MIN_VERSION):
+            steps.append(InstallCompose(host, "it starts the services", found.package_manager, ()))
+        if found.find_builder_problem(builds.get(host, [])) and host in builds:
+            steps.append(InstallBuildx(host, "it builds the images", found.package_manager, ()))
+    return steps
 
 
 def _list_unanswered(bundle: Bundle, choices: Choices) -> list[str]:
@@ -167,7 +196,9 @@ def _gather_states(
             for name, service in services.items()
         },
         "borrowers": [name for name, service in services.items() if service.borrows_volumes],
-        "images": sorted({service.image for service in services.values()} - {""}),
+        "images": bundle.list_images(),
+        "inputs": {name: service.input_arguments for name, service in services.items()},
+        "needs": describe_needs(bundle),
         **_describe_storage(bundle),
     }
 
@@ -180,9 +211,7 @@ def _gather_states(
                 placed = {name for name, hosts in wishes.items() if host in hosts}
                 expected = [key for key, storage in bundle.storage.items() if placed & {*storage.services}]
                 fields = bundle.remote.call(session, host, "inspect_project", expected=expected, **arguments)
-                fields["containers"] = tuple(ServiceContainer(*row) for row in fields["containers"])
-                fields["data"] = {key: DataState.decode(row) for key, row in fields["data"].items()}
-                return HostState(**fields)
+                return HostState.decode(fields)
         return HostState(make_empty_record() | {"folder": folder})
 
     return session.each(session.fleet.names, inspect_host).all()
@@ -219,7 +248,7 @@ def run_up(
     planned = make_up_plan()
 
     def confirm_with_networks(plan: Plan) -> None:
-        planned.require_whole_fleet(session.found)
+        planned.require_fitting_fleet(session.found)
         confirm(planned, Plan(plan.stages + planned.plan.stages))
 
     deployed = deploy_all_networks(

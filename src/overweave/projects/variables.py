@@ -13,6 +13,7 @@ from overweave.inventory.compose.normalize import RELATIVE_MARK
 from overweave.inventory.compose.variables import (
     IS_COMPLETE,
     find_variable_names,
+    get_variable,
     iter_assignments,
     read_variables,
 )
@@ -47,10 +48,11 @@ class ProjectVariables:
         return found
 
     def get_values(self, names: Iterable[str]) -> dict[str, str]:
+        """Return those of the variables that are set. Raises `ComposeError` for one that can't be read."""
         return {
             name: value
             for name in names
-            if name not in OF_THE_HOST and isinstance(value := self.values.get(name), str)
+            if name not in OF_THE_HOST and (value := get_variable(self.values, name)) is not None
         }
 
     def compute_digest(self, *values: object) -> str:

@@ -1,8 +1,8 @@
-# Three more actions for packages.sh, which stands after this. other-engine.sh stands before it.
+# Four more actions for packages.sh, which stands after this. other-engine.sh stands before it.
 # find_docker prints the version of Docker, if it is known, then the packages that bring it, if
 # the package manager can install them.
 # install_docker installs the given ones, else those that it finds. They go on no list, because they stay.
-# install_compose adds Compose to an engine that is there.
+# install_compose and install_buildx add that plugin to an engine that is there.
 # Exit code 69: no repository has Docker, and standard output has the ID and ID_LIKE of the system.
 not_offered() {
   echo "no package repository has Docker" >&2
@@ -37,17 +37,18 @@ choose_rpm() {
   done
   not_offered
 }
-find_compose() { # ENGINE_PACKAGE
-  # The distribution's Compose would bring the distribution's engine.
-  names="docker-compose-v2 docker-compose docker-compose-plugin"
-  [ "$1" != docker-ce ] || names=docker-compose-plugin
+find_plugin() { # NAME OLDEST_VERSION ENGINE_PACKAGE
+  # The distribution's plugin would bring the distribution's engine.
+  names="docker-$1 docker-$1-plugin"
+  [ "$1" != compose ] || names="docker-compose-v2 $names"
+  [ "$3" != docker-ce ] || names=docker-$1-plugin
   for package in $names; do
     case $manager in
     apt-get) offered=$(candidate "$package") ;;
     dnf | yum) offered=$("$manager" -y list "$package" 2> /dev/null | sed -n "s/^$package\.[a-z0-9_]*  *\([^ ]*\) .*/\1/p" | tail -n 1) ;;
-    *) echo docker-compose && return ;;
+    *) echo "docker-$1" && return ;;
     esac
-    printf '2.24.4\n%s\n' "${offered#*:}" | sort -CV && echo "$package" && return
+    printf '%s\n' "$2" "${offered#*:}" | sort -CV && echo "$package" && return
   done
   false
 }
@@ -57,7 +58,8 @@ choose_docker() {
   dnf | yum) choose_rpm ;;
   *) chosen=docker version= ;;
   esac
-  [ ! "$version" ] || ! package=$(find_compose "${chosen%% *}") || chosen="$chosen $package"
+  [ ! "$version" ] || ! package=$(find_plugin compose 2.24.4 "${chosen%% *}") || chosen="$chosen $package"
+  [ ! "$version" ] || ! package=$(find_plugin buildx 0.17 "${chosen%% *}") || chosen="$chosen $package"
 }
 
 # Nothing is downloaded but the lists: a hundred megabytes would not arrive in the time of a question.
@@ -84,16 +86,22 @@ install_for_good() {
   pacman) run pacman --sync --noconfirm --needed "$@" ;;
   esac || fail
 }
-install_compose() {
+install_plugin() { # NAME OLDEST_VERSION
   lists= engine=
   [ "$manager" != apt-get ] || apt -o Acquire::Languages=none update || exit_if_locked
   ! present docker-ce || engine=docker-ce
-  if ! package=$(find_compose "$engine"); then
-    echo "no package repository has Compose 2.24.4 or later: add Docker's, which has docker-compose-plugin" >&2
+  if ! package=$(find_plugin "$1" "$2" "$engine"); then
+    echo "no package repository has docker-$1 $2 or later: add Docker's, which has docker-$1-plugin" >&2
     exit 69
   fi
   install_for_good "$package"
 }
+install_compose() {
+  install_plugin compose 2.24.4
+  # A new Compose builds little without it.
+  ! package=$(find_plugin buildx 0.17 "$engine") || install_for_good "$package"
+}
+install_buildx() { install_plugin buildx 0.17; }
 install_docker() {
   # While this run waited for the lock, its holder may have installed one, as cloud-init does.
   if found=$(other_engine); then

@@ -28,6 +28,7 @@ TRIAL_TIMEOUT_SECONDS = 50
 """The time limit of a trial installation, which is below that of a query to a host."""
 NOT_OFFERED, LOCKED, TIMED_OUT = 69, 75, 124
 FIND_DOCKER, INSTALL_DOCKER, INSTALL_COMPOSE = "find_docker", "install_docker", "install_compose"
+INSTALL_BUILDX = "install_buildx"
 _FAILURE_CAUSE_PATTERN = re.compile(
     r"^ *(Problem.*:|No match for argument:|\S+ : (Depends|Conflicts|Breaks):|[EW]: Failed to fetch) \S.*"
     r"(\n +- .*)?",
@@ -49,7 +50,7 @@ def build_package_script(
 ) -> tuple[str, ...]:
     """Return the shell script for a package ``action``, such as install or remove, followed by its arguments.
     ``listed_in`` is the host's file that tracks the packages that Overweave installed."""
-    is_docker_action = action in (FIND_DOCKER, INSTALL_DOCKER, INSTALL_COMPOSE)
+    is_docker_action = action in (FIND_DOCKER, INSTALL_DOCKER, INSTALL_COMPOSE, INSTALL_BUILDX)
     helpers = (
         read_bundled_script("remote/facts/docker/other-engine.sh")
         + read_bundled_script("remote/packages-docker.sh")

@@ -184,7 +184,7 @@ if [ "$what" = undo ]; then
 fi
 holder && exit 75
 case $what in
-try | find_docker | install_docker | install_compose)
+try | find_docker | install_docker | install_compose | install_buildx)
   "$what" "$@"
   exit
   ;;

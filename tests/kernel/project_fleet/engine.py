@@ -4,7 +4,6 @@ folders."""
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import shutil
 from dataclasses import dataclass, field
@@ -77,7 +76,12 @@ class Engine:
         self.containers: list[Container] = []
         self.volumes: dict[str, dict] = {}
         self.images: dict[str, str] = {}
-        self.fails_to_start, self._count = False, 0
+        self.fails_to_start, self._count, self._loaded = False, 0, set()
+
+    @property
+    def stored(self):
+        """The IDs of all images."""
+        return {*self.images.values(), *self._loaded, *(c.image_id for c in self.containers)}
 
     def locate(self, path) -> Path:
         return Path(f"{self.root}{path}")
@@ -97,8 +101,12 @@ class Engine:
                 return {"Volumes": list(self.volumes.values())}
             case ["volumes", name]:
                 return self.volumes.get(name)
+            case ["images", "json"]:
+                return [{"Id": key} for key in self.stored]
             case ["images", name, "json"]:
-                return {"Id": self.images[name]} if name in self.images else None
+                key = self.images.get(name) or (name in self.stored and name)
+                fields = {"Id": key, "RootFS": {"Layers": [key]}, "Config": {}, "Architecture": "amd64"}
+                return fields if key else None
             case ["info"]:
                 return {"DockerRootDir": DOCKER_ROOT}
         raise NotImplementedError(path)
@@ -110,13 +118,7 @@ class Engine:
             case ["compose", "version"]:
                 return "2.40.3"
             case ["compose", "config"]:
-                services = self._read_project(folder)[1]
-                if "--services" in options:
-                    return "\n".join(services)
-                ports = {
-                    n: {"ports": [{"published": p} for p in s.get("ports", ())]} for n, s in services.items()
-                }
-                return json.dumps({"services": ports})
+                return "\n".join(self._read_project(folder)[1])
             case ["compose", "up", *services]:
                 self._start_services(folder, services, "--force-recreate" in options)
             case ["compose", "stop", *_] | ["logs", _]:
@@ -136,6 +138,7 @@ class Engine:
             case ["save", image]:
                 return image
             case ["load", image]:
+                self._loaded.add(image)
                 return f"Loaded image ID: {image}"
             case ["tag", image, name]:
                 self.images[name] = image

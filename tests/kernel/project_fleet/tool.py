@@ -46,7 +46,8 @@ def plan_words(hosts, folder, command, *, who="ops", separate=()):
 
     session = open_session(hosts)
     source = ComposeSource(folder, **({"separate_data": separate} if separate else {}))
-    bundles = [read_bundle(source, read_project(source, session.fleet.names))]
+    names = session.fleet.names
+    bundles = [read_bundle(source, read_project(source, names) if IS_RELEASE else names)]
     wishes = parse_places(list_values("--place"), bundles, session.fleet)
     leaves, common = (
         "--leave-data" in words,

@@ -8,14 +8,12 @@ from tests.unit.inventory.test_compose import MAIN, write_files
 from overweave.agent.model.placement import ServiceContainer, make_empty_record
 from overweave.cli.shell.habits import translate_compose_words
 from overweave.core.errors import Refused, UsageError
-from overweave.core.model import Images
-from overweave.inventory.compose.read import read_project
 from overweave.inventory.load import parse_fleet
 from overweave.projects.data.choices import Choices
 from overweave.projects.facts import HostState, find_placement
 from overweave.projects.local_files import MAX_BYTES
 from overweave.projects.placement import parse_places, place_services
-from overweave.projects.plan import FileChanges, ProjectPlanner, UpOptions
+from overweave.projects.plan import FileChanges, ProjectPlanner, Surroundings, UpOptions
 from overweave.projects.read import read_bundle
 from overweave.projects.shipment import choose_folder, pack_builds, pack_services
 
@@ -29,9 +27,8 @@ volumes: {data: }
 """
 
 
-def read_files(folder, files):
-    source = write_files(folder, files)
-    return read_bundle(source, read_project(source, ["a"]))
+def read_files(folder, files, builds=None):
+    return read_bundle(write_files(folder, files), ["a"], builds)
 
 
 @pytest.fixture
@@ -70,8 +67,8 @@ def test_newest_placement_counts_under_any_names_and_its_hosts_must_be_present(s
 
 def test_update_begins_on_the_broken_host_and_waits_there(shop):
     states = {"a": make_host("api"), "b": make_host()}
-    plan = ProjectPlanner(shop, states, {"api": ["a", "b"]}, UpOptions()).plan_project(
-        dict.fromkeys(states, FileChanges()), Images()
+    plan = ProjectPlanner(shop, states, {"api": ["a", "b"]}, UpOptions(), Surroundings()).plan_project(
+        dict.fromkeys(states, FileChanges())
     )
     assert [f"{step.host}: {step}" for step in plan.changes.steps[3:-1]] == [
         "a: start backup, db",
@@ -137,7 +134,7 @@ def test_wrong_place_option_is_named(shop, option, message):
     [
         ("logs -f migrate -H a", "logs --service=migrate --follow -H a", ""),
         ("exec -i -u root db psql -h x", "exec --service=db --user root", "psql -h x"),
-        ("up -d --build", "up", ""),
+        ("up -d --build --pull always", "up --build --pull", ""),
         ("up --move-data migrate --move-data -H a", "up --move-data=migrate --move-data -H a", ""),
     ],
 )

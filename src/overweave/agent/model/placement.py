@@ -90,8 +90,11 @@ class Started(TypedDict):
 
     - ``settings``: a digest of what Compose compares by itself.
     - ``content``: a digest of its inline configs and secrets, which Compose does not compare.
-    - ``follows``: the IDs of the containers after which it is to be recreated.
-    - ``variables``: a digest of each of its variables. Earlier releases wrote none.
+    - ``follows``: the IDs of the containers after whose replacement it restarts.
+    - ``variables``: a digest of each of its variables.
+    - ``inputs``: a digest of the host's own env files that it reads, and of the images that it mounts.
+
+    Earlier releases did not write the last two.
     """
 
     settings: str
@@ -99,6 +102,7 @@ class Started(TypedDict):
     follows: list[str]
     is_ready: bool
     variables: dict[str, str]
+    inputs: str
 
 
 class ProjectRecord(TypedDict):
@@ -111,7 +115,9 @@ class ProjectRecord(TypedDict):
     - ``writable``: the shipped paths that were ever mounted writable.
     - ``outdated``: the services whose files have changed since they started.
     - ``built``: by image, a digest of its sources and its ID.
-    - ``kept_images``: by service, the image in its files, and the tag of the one that it has brought along.
+    - ``bases``: by image that was built here, the `HostImage.content` of each base at that time.
+    - ``pulled``: by image, the time of the last pull.
+    - ``kept_images``: by service, the image in its files, and the tag of the one that it runs instead.
     - ``deployed``: the last run that has started a service here.
     """
 
@@ -126,12 +132,15 @@ class ProjectRecord(TypedDict):
     started: dict[str, Started]
     outdated: list[str]
     built: dict[str, list[str]]
+    bases: dict[str, dict[str, str]]
+    pulled: dict[str, float]
     kept_images: dict[str, list[str]]
     deployed: Deployment
 
 
 class ServiceContainer(NamedTuple):
-    """A container of a service. ``has_finished`` means that it has done a short job, and ended by itself."""
+    """A container of a service. ``has_finished`` means that it has done a short job, and ended by itself.
+    ``image_content`` is that of a `HostImage`, or "" if it is unknown."""
 
     project: str
     service: str
@@ -144,6 +153,7 @@ class ServiceContainer(NamedTuple):
     ports: str = ""
     has_volume: bool = False
     has_finished: bool = False
+    image_content: str = ""
 
     @property
     def is_running(self) -> bool:
@@ -170,6 +180,8 @@ def make_empty_record() -> ProjectRecord:
         started={},
         outdated=[],
         built={},
+        bases={},
+        pulled={},
         kept_images={},
         deployed=Deployment(time=0, who="", folder=""),
     )
@@ -204,6 +216,11 @@ def find_misplacements(
             or any(c.is_running or c.has_finished for c in own)
         ):
             yield NOT_RUNNING, service, "is placed here, and does not run"
+
+
+def is_replaced(before: Sequence[str], now: Sequence[str]) -> bool:
+    """Return whether some container has taken the place of another. More or fewer of them don't count."""
+    return bool({*before} - {*now} and {*now} - {*before})
 
 
 def is_host_path(key: str) -> bool:

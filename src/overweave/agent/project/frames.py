@@ -20,7 +20,8 @@ IDLE_SECONDS = 300
 
 
 class Failure(Exception):
-    """A request can't be carried out. The arguments are a message and, optionally, a program's output."""
+    """A request can't be carried out. The arguments are a message and, optionally, a program's output and a
+    hint."""
 
 
 def encode_frame(kind: str, payload: object = b"") -> bytes:

@@ -1,121 +1,81 @@
-"""Pulls, builds and copies images, and lets Compose try a project's files outside its folder."""
+"""Describes, pulls and builds images."""
 
 from __future__ import annotations
 
-import contextlib
+import hashlib
 import json
-import re
-import shutil
-from typing import TYPE_CHECKING, Any
+import time
+from typing import Any
 
+from overweave.agent.model.needs import HostImage
 from overweave.agent.model.placement import SCRATCH_FOLDER
 
-from .file_actions import choose_actions
-from .files import apply_actions
-from .frames import Failure
-from .ports import require_free_ports
-from .project import HostProject, get_login_home, receive_input, run_program, run_with_progress, send_output
+from .logins import run_with_logins
+from .project import HostProject
+from .scratch import receive_scratch_files
+from .state import parse_time
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-
-@contextlib.contextmanager
-def _receive_scratch_files(files: dict[str, Any], scopes: dict[str, str]) -> Iterator[None]:
-    shutil.rmtree(SCRATCH_FOLDER, ignore_errors=True)
-    try:
-        apply_actions({}, files, scopes, choose_actions({}, files, scopes))
-        yield
-    finally:
-        shutil.rmtree(SCRATCH_FOLDER, ignore_errors=True)
+SETTINGS = (
+    *("Cmd", "Entrypoint", "Env", "ExposedPorts", "Healthcheck", "Labels", "OnBuild", "Shell"),
+    *("StopSignal", "User", "Volumes", "WorkingDir"),
+)
+"""Engines differ in the other fields of an image's ``Config``, and in how they print an empty one."""
 
 
-def verify_files(
-    project: HostProject,
-    files: dict[str, Any],
-    scopes: dict[str, str],
-    folder: str,
-    services: list[str],
-    arriving: list[str],
-) -> None:
-    """Raise `Failure` unless Compose accepts the files, and finds exactly these services in them, and the
-    ports of the ``arriving`` ones are free."""
-    command = ("Compose refuses the project", "docker", "compose", "config")
-    with _receive_scratch_files(files, scopes):
-        found = run_program(*command, "--services", folder=folder).split()
-        resolved = json.loads(run_program(*command, "--format=json", folder=folder)) if arriving else {}
-    if set(found) != set(services):
-        raise Failure(f"Compose would run {', '.join(sorted(found))} here, and not {', '.join(services)}")
-    for name in arriving:
-        require_free_ports(
-            project, name, resolved["services"][name].get("ports") or (), {*services} - {*arriving}
-        )
+def list_layers(image: Any) -> list[str]:
+    return list(image["RootFS"].get("Layers") or ())
 
 
-def _find_docker_command() -> tuple[str, ...]:
-    """Return `docker` with the registry logins of the user who ran sudo, if there are any."""
-    folder = f"{get_login_home()}/.docker"
-    with contextlib.suppress(OSError, ValueError), open(f"{folder}/config.json", "rb") as file:
-        if any(map(json.load(file).get, ("auths", "credHelpers"))):
-            return "docker", "--config", folder
-    return ("docker",)
+def digest_content(image: Any) -> str:
+    """Return the ``content`` of a `HostImage` from the engine's description; "" for None."""
+    if not image:
+        return ""
+    settings = {key: value for key, value in (image["Config"] or {}).items() if key in SETTINGS and value}
+    text = json.dumps([list_layers(image), settings], sort_keys=True)
+    return f"{image['Architecture']}:{hashlib.sha256(text.encode()).hexdigest()}"
+
+
+def inspect_image(project: HostProject, name: str) -> HostImage:
+    """Return the image with a name or an ID."""
+    if not (image := project.engine.get(f"/images/{name}/json")):
+        return HostImage()
+    # A pull does not set this time in every kind of store.
+    tagged = (image.get("Metadata") or {}).get("LastTagTime") or ""
+    fetched = max(project.record["pulled"].get(name, 0), parse_time(tagged) if tagged > "1971" else 0)
+    return HostImage(image["Id"], digest_content(image), image.get("Created") or "", fetched)
 
 
 def pull_image(project: HostProject, image: str, platform: str) -> None:
     options = [f"--platform={platform}"] if platform else []
-    run_with_progress(
-        f"the image {image} can't be pulled", *_find_docker_command(), "pull", *options, "--", image
+    run_with_logins(
+        f"the image {image} can't be pulled", "docker", "pull", *options, "--", image, user_first=True
     )
-
-
-def find_image_id(project: HostProject, image: str) -> str:
-    return str((project.engine.get(f"/images/{image}/json") or {}).get("Id", ""))
+    project.record["pulled"][image] = time.time()
+    project.record["built"].pop(image, None)
+    project.save_record()
 
 
 def build_images(
-    project: HostProject,
-    files: dict[str, Any],
-    scopes: dict[str, str],
-    folder: str,
-    builds: list[list[str]],
-    pull: bool,
+    project: HostProject, files: dict[str, Any], scopes: dict[str, str], folder: str, builds: list[Any]
 ) -> None:
-    """Build images one after the other. Each of ``builds`` is a service, its image and its sources'
-    digest."""
-    with _receive_scratch_files(files, scopes):
-        for service, image, digest in builds:
-            run_with_progress(
-                f"the image of {service} can't be built",
-                "docker",
-                "compose",
-                f"--env-file={SCRATCH_FOLDER}/.env",
-                "build",
-                *["--pull"] * pull,
-                "--",
-                service,
+    """Build images one after the other. Each of ``builds`` has some fields of the tool's `Build`, and says
+    whether to ``pull`` the bases."""
+    with receive_scratch_files(files, scopes):
+        for build in builds:
+            run_with_logins(
+                f"the image of {build['service']} can't be built",
+                *("docker", "compose", f"--env-file={SCRATCH_FOLDER}/.env", "build"),
+                *["--pull"] * build["pull"],
+                *("--", build["service"]),
                 folder=folder,
+                user_first=False,
             )
-            _record_image(project, image, digest)
+            bases = {base: inspect_image(project, base).content for base in build["bases"]}
+            project.record["bases"][build["images"][0]] = bases
+            for image in build["images"]:
+                record_build(project, image, build["digest"])
 
 
-def send_image(project: HostProject, image: str) -> None:
-    send_output(f"the image {image} can't be read", "docker", "save", "--", image)
-
-
-def receive_image(project: HostProject, image: str, digest: str) -> None:
-    receive_input(f"the image {image} can't be loaded", "docker", "load")
-    _record_image(project, image, digest)
-
-
-def receive_running_image(project: HostProject, tag: str) -> None:
-    """Load an image that was saved by its ID, which may be another in this host's kind of store, and tag
-    it."""
-    output = receive_input(f"the image {tag} can't be loaded", "docker", "load", "--quiet")
-    if not (loaded := re.search(r"Loaded image(?: ID)?: (\S+)", output)):
-        raise Failure(f"the image {tag} can't be loaded", output)
-    run_program(f"the image {tag} can't be tagged", "docker", "tag", loaded[1], tag)
-
-
-def _record_image(project: HostProject, image: str, digest: str) -> None:
-    project.record["built"][image] = [digest, find_image_id(project, image)]
+def record_build(project: HostProject, image: str, digest: str) -> None:
+    project.record["built"][image] = [digest, inspect_image(project, image).id]
     project.save_record()

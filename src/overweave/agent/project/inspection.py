@@ -2,23 +2,33 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
+import hashlib
 import os
 from typing import Any
 
-from overweave.agent.model.placement import LEFT, is_anonymous, locate_mount
+from overweave.agent.model.needs import Ports
+from overweave.agent.model.placement import LEFT, ServiceContainer, is_anonymous, locate_mount
 from overweave.agent.model.shipping import WRITABLE
 
-from .images import find_image_id
+from .images import inspect_image
 from .places import ANONYMOUS_NAME, inspect_data, list_data_keys, observe_data
-from .project import HostProject, get_login_home
-from .state import describe_container, get_label, list_entries, read_records
+from .ports import describe_holder, find_port_holders, list_missing_addresses
+from .project import ENVIRONMENT, HostProject, get_login_home
+from .state import describe_container, get_label, get_name, list_entries, read_records
 
 
 def survey_projects(project: HostProject) -> object:
     """Return the records and the containers of all projects."""
-    return read_records(), [
-        describe_container(project.engine, entry) for entry in list_entries(project.engine)
+    return read_records(), _describe_containers(project, list_entries(project.engine))
+
+
+def _describe_containers(project: HostProject, entries: list[Any]) -> list[ServiceContainer]:
+    contents = {key: inspect_image(project, key).content for key in {entry["ImageID"] for entry in entries}}
+    return [
+        describe_container(project.engine, entry)._replace(image_content=contents[entry["ImageID"]])
+        for entry in entries
     ]
 
 
@@ -31,6 +41,8 @@ def inspect_project(
     expected: list[str],
     images: list[str],
     local: dict[str, str],
+    inputs: dict[str, Any],
+    needs: dict[str, Any],
 ) -> object:
     """Return the fields of the tool's `HostState`.
 
@@ -39,6 +51,7 @@ def inspect_project(
     - ``data``: the kind of scope for each key in the user's files.
     - ``expected``: the keys whose services the user places here.
     - ``local``: the signatures of the user's mounted files, by their paths in the project.
+    - ``inputs``: by service, the arguments of `digest_inputs`; ``needs`` has those of `_inspect_needs`.
     """
     record, entries = project.record, list_entries(project.engine, project.name)
     record["folder"] = record["folder"] or folder
@@ -74,18 +87,54 @@ def inspect_project(
         key for key in states if key in record["data"] or (is_anonymous(key) and key.split(":")[1] in placed)
     )
     observe_data(project, [key for key in own if not states[key]["loss"]])
-    images = [*images, *(tag for _, tag in record["kept_images"].values())]
+    images = [*images, *(tag for _, tag in record["kept_images"].values()), *(e["ImageID"] for e in entries)]
     return {
         "record": record,
-        "containers": [describe_container(project.engine, entry) for entry in entries],
+        "containers": _describe_containers(project, entries),
         "data": states,
-        "images": {image: find_image_id(project, image) for image in images},
+        "images": {image: inspect_image(project, image) for image in {*images}},
+        "inputs": {name: digest_inputs(project, **arguments) for name, arguments in inputs.items()},
         "named_images": {get_label(entry, "service"): _read_image_name(project, entry) for entry in entries},
         "conflicts": conflicts,
         "machine": os.uname().machine,
         "has_new_facts": record != before,
         "has_files": bool(project.manifest),
+        **_inspect_needs(project, **needs),
     }
+
+
+def _inspect_needs(
+    project: HostProject, ports: list[Any], paths: list[str], names: list[str], volumes: list[str]
+) -> dict[str, object]:
+    """Return which of the ports and containers' names are taken, and which paths and volumes are missing."""
+    entries = project.engine.get("/containers/json?all=1") if ports or names else []
+    wanted = [Ports(*row) for row in ports]
+    return {
+        "port_holders": find_port_holders(entries, wanted),
+        "name_holders": {get_name(e): describe_holder(e) for e in entries if get_name(e) in names},
+        "missing_addresses": list_missing_addresses(wanted),
+        "missing_paths": [path for path in paths if not _has_path(project, path)],
+        "missing_volumes": [name for name in volumes if not project.engine.get(f"/volumes/{name}")],
+    }
+
+
+def _has_path(project: HostProject, path: str) -> bool:
+    located = locate_mount(project.record, path)
+    return os.path.exists(located) or (path.startswith("~") and os.path.exists(_expand_home(path)))
+
+
+def _expand_home(path: str) -> str:
+    """Return a path as Compose reads it."""
+    return ENVIRONMENT["HOME"] + path[1:] if path.startswith("~") else path
+
+
+def digest_inputs(project: HostProject, paths: list[str], images: list[str]) -> str:
+    """Return a digest of the host's own files and the images that go into a container; "" for none."""
+    digest = hashlib.sha256(" ".join(inspect_image(project, image).content for image in images).encode())
+    for path in filter(os.path.isfile, map(_expand_home, paths)):
+        with contextlib.suppress(OSError), open(path, "rb") as file:
+            digest.update(file.read())
+    return digest.hexdigest() if paths or images else ""
 
 
 def _read_image_name(project: HostProject, entry: Any) -> str:
@@ -99,6 +148,8 @@ def _read_image_name(project: HostProject, entry: Any) -> str:
 def _adopt_mount(project: HostProject, key: str, mount: Any) -> bool:
     """Keep the path that a container from another folder has mounted. Return False if it would lose data."""
     kind, _, source = key.partition(":")
+    if kind == "path" and mount.get("Name") in project.bound_volumes:
+        mount = {**mount, "Type": "bind", "Source": project.bound_volumes[mount["Name"]]}
     if mount["Type"] == "volume":
         return source == mount["Name"] or not mount["RW"]
     if mount["Type"] != "bind":

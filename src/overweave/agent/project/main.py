@@ -13,10 +13,13 @@ from .copies import list_copies, remove_copy
 from .data import leave_data, measure_data, receive_data, renew_place, require_room, seal_data, send_data
 from .files import compare_files, copy_files, delete_unused_files
 from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
-from .images import build_images, pull_image, receive_image, receive_running_image, send_image, verify_files
+from .image_copies import describe_image, find_image, receive_image, send_image
+from .images import build_images, pull_image
 from .inspection import inspect_project, survey_projects
 from .project import HostProject, create_root, lock_records
-from .services import await_services, remove_services, remove_volumes, start_services, stop_services
+from .scratch import verify_files
+from .services import remove_services, remove_volumes, start_services, stop_services
+from .waiting import await_services
 
 
 def update_record(project: HostProject, fields: Any) -> None:
@@ -29,8 +32,8 @@ UNLOCKED: tuple[Any, ...] = (
     survey_projects,
     send_data,
     send_image,
+    describe_image,
     measure_data,
-    pull_image,
     list_copies,
 )
 WAITING: tuple[Any, ...] = (inspect_project, compare_files, require_room, stop_services, remove_services)
@@ -39,8 +42,9 @@ WRITING: tuple[Any, ...] = (
     update_record,
     verify_files,
     build_images,
+    pull_image,
+    find_image,
     receive_image,
-    receive_running_image,
     copy_files,
     delete_unused_files,
     renew_place,

@@ -27,7 +27,7 @@ from .project import HostProject
 from .state import get_label, get_name, list_entries
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Container, Iterable, Mapping
 
 ANONYMOUS_NAME = re.compile("[0-9a-f]{64}")
 NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph")
@@ -38,20 +38,25 @@ VOLATILE_FOLDERS = ("/run", "/tmp", "/dev")  # noqa: S108
 class Place(NamedTuple):
     """Where some data lies. ``path`` is "" for a volume that is missing, or that has no folder of its own.
 
-    ``obstacle`` says why it can't be copied.
+    ``obstacle`` says why it can't be copied. ``bound`` are the volumes that lead into a folder.
     """
 
     path: str
     volume: str = ""
     obstacle: str = ""
     is_volatile: bool = False
+    bound: tuple[str, ...] = ()
 
 
 def locate_data(project: HostProject, key: str) -> Place:
     if key.startswith("path:"):
         path = os.path.realpath(locate_mount(project.record, key[5:]))
         is_special = os.path.exists(path) and not os.path.isdir(path) and not os.path.isfile(path)
-        return Place(path, is_volatile=is_special or any(is_within(path, top) for top in VOLATILE_FOLDERS))
+        return Place(
+            path,
+            is_volatile=is_special or any(is_within(path, top) for top in VOLATILE_FOLDERS),
+            bound=tuple(name for name, folder in project.bound_volumes.items() if is_within(folder, path)),
+        )
     name, *others = _list_anonymous_names(project, key) if is_anonymous(key) else [key[7:]]
     volume = project.engine.get(f"/volumes/{name}")
     if not volume:
@@ -88,6 +93,14 @@ def list_data_keys(project: HostProject) -> list[str]:
     return sorted(keys)
 
 
+def list_used_keys(project: HostProject, services: Container[str], *, running: bool = False) -> list[str]:
+    """Return the keys of the data that the services' containers mount, or only those that are ``running``."""
+    entries = [e for e in project.list_entries(services) if e["State"] == "running" or not running]
+    mounts = [mount for entry in entries for mount in entry["Mounts"] or ()]
+    places = ((key, locate_data(project, key)) for key in (list_data_keys(project) if mounts else ()))
+    return [key for key, place in places if any(is_in_place(mount, place) for mount in mounts)]
+
+
 def _is_borrowed(project: HostProject, entry: Any, volume: str, entries: list[Any]) -> bool:
     """Return whether a container has a volume from another one, by `volumes_from`."""
     if not any(m.get("Name") == volume for other in entries if other != entry for m in other["Mounts"] or ()):
@@ -105,7 +118,7 @@ def list_users(project: HostProject, place: Place) -> list[tuple[Any, Any]]:
 
 
 def is_in_place(mount: Any, place: Place) -> bool:
-    if place.volume and mount.get("Name") == place.volume:
+    if mount.get("Name") and mount["Name"] in (place.volume, *place.bound):
         return True
     return bool(place.path) and is_within(os.path.realpath(mount["Source"] or "/"), place.path)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import functools
 import grp
 import io
 import json
@@ -25,7 +26,8 @@ if TYPE_CHECKING:
 ENGINE_SECONDS = 120
 OUTPUT_LINES = 15
 ENVIRONMENT = {
-    "PATH": os.environ.get("PATH", os.defpath),
+    # Credential helpers are often there, and sudo on RHEL leaves it out.
+    "PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/local/bin",
     "HOME": os.path.expanduser("~root"),
     "DOCKER_HOST": f"unix://{SOCKET}",
     "COMPOSE_IGNORE_ORPHANS": "1",
@@ -56,6 +58,16 @@ class HostProject:
         """Take the files at and below a path out of the manifest."""
         self.manifest = {path: entry for path, entry in self.manifest.items() if not is_within(path, top)}
         self.save_manifest()
+
+    @functools.cached_property
+    def bound_volumes(self) -> dict[str, str]:
+        """The folder of each volume that is bound to one by its options."""
+        options = {v["Name"]: v["Options"] or {} for v in self.engine.get("/volumes")["Volumes"] or ()}
+        return {
+            name: os.path.realpath(found["device"])
+            for name, found in options.items()
+            if "bind" in found.get("o", "") and found.get("device")
+        }
 
     def list_entries(self, services: Container[str]) -> list[Any]:
         return [e for e in list_entries(self.engine, self.name) if get_label(e, "service") in services]

@@ -86,16 +86,17 @@ def describe_container(engine: EngineClient, entry: Any) -> ServiceContainer:
 
 
 def parse_time(text: str) -> float:
-    """Return a time of the engine, which is in UTC, in seconds since the epoch."""
+    """Return a time of the engine in seconds since the epoch."""
     # Imported late: a monitor seldom needs it.
     from datetime import datetime
 
-    return datetime.fromisoformat(f"{text[:19]}+00:00").timestamp() + float(f"0{text[19:-1]}")
+    fraction, zone = (text[19:-1], "+00:00") if text.endswith("Z") else (text[19:-6], text[-6:])
+    return datetime.fromisoformat(text[:19] + zone).timestamp() + float(f"0{fraction}")
 
 
 def _has_finished(container: Any) -> bool:
     """Tell a job from a server that was stopped, which exits with 0, too."""
-    if not container or container["State"].get("Health"):
+    if not container or (container["State"].get("Health") and container["HostConfig"].get("PortBindings")):
         return False
     started, ended = (parse_time(container["State"][key]) for key in ("StartedAt", "FinishedAt"))
     try:

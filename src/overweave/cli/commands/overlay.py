@@ -303,14 +303,17 @@ def preflight(c: FleetContext, options: Options = PLAN_OPTIONS, compose: list[st
         from overweave.overlay.layers import fold_effects
         from overweave.overlay.preflight.underlay_choices import collect_underlay_choices
 
-        has_projects = bool(run.read_projects(compose) if compose else run.session.fleet.compose)
+        projects = run.read_projects(compose)
         result, facts = run.gather(deploy.run_preflight, replace_network=options.replace_network)
-        if has_projects:
-            from overweave.projects.compose_program import check_compose, gather_compose
+        if projects:
+            from overweave.projects.compose_program import check_builders, check_compose, gather_compose
 
-            found = check_compose(
-                run.gather(gather_compose), Severity.WARNING, installs=options.install_docker
-            )
+            programs, installs = run.gather(gather_compose), options.install_docker
+            found = check_compose(programs, Severity.WARNING, installs=installs)
+            if any(project.has_builds for project in projects):
+                found += check_builders(
+                    programs, dict.fromkeys(programs), Severity.WARNING, installs=installs
+                )
             result = replace(result, findings=(*result.findings, *found))
         missing = run.session.not_asked or UnreachableHosts()
         unanswered = report_silent_hosts(missing, run.session.fleet.control_plane)

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from queue import SimpleQueue
+from typing import NamedTuple
 
 from invoke.exceptions import Exit
 from rich.console import Group
@@ -20,13 +21,14 @@ from rich.text import Text
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.fleet import find_host
 from overweave.cli.execution.options import CHANGING, CHANGING_NETWORK, HOSTS, READING, Options
-from overweave.cli.execution.projects import PROJECT_HELP, choose_sources
+from overweave.cli.execution.projects import PROJECT_HELP, apply_compose_options, choose_sources
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.report import data as report_data
 from overweave.cli.report.projects import format_log_lines, list_rows, render_rows
 from overweave.cli.report.serialise import build_json_report
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
 from overweave.core.grouping import group_by_key
+from overweave.core.model import Fleet
 from overweave.core.protocols import Activity
 from overweave.core.wording import format_count, join_first_items
 from overweave.inventory.compose.read import read_project_name
@@ -37,13 +39,27 @@ from overweave.remote.steps import make_plan
 SERVICE_HELP = {"service": "only this service; names may also follow the task without the option"}
 
 
+class _Selection(NamedTuple):
+    """The options that choose a command's projects."""
+
+    files: list[str] | None
+    name: str
+    env_files: list[str] | None
+
+    def list_names(self, fleet: Fleet) -> list[str]:
+        sources = (
+            apply_compose_options(source, self.env_files) for source in choose_sources(fleet, self.files)
+        )
+        return [self.name] if self.name else list(map(read_project_name, sources))
+
+
 def _find_projects(
-    run: TaskRun, files: list[str] | None, name: str, services: Sequence[str] = (), *, guesses: bool = True
+    run: TaskRun, selection: _Selection, services: Sequence[str] = (), *, guesses: bool = True
 ) -> dict[str, States]:
     """Return the command's projects on the hosts. If it has none and ``guesses``, take all that `up`
     started."""
-    session = run.session
-    names = [name] if name else [read_project_name(source) for source in choose_sources(session.fleet, files)]
+    session, name = run.session, selection.name
+    names = selection.list_names(session.fleet)
     found, errors = survey_fleet(session)
     if len(errors) == len(session.hosts):
         raise FleetError(list(errors.values()))
@@ -86,7 +102,7 @@ def _end_with_reader() -> Iterator[None]:
     section=Section.INSPECT,
     featured=1,
     read_only=True,
-    iterable=["compose", "service"],
+    iterable=["compose", "env_file", "service"],
     help=PROJECT_HELP | SERVICE_HELP,
 )
 def ps(
@@ -94,6 +110,7 @@ def ps(
     options: Options = READING,
     compose: list[str] | None = None,
     project: str = "",
+    env_file: list[str] | None = None,
     service: list[str] | None = None,
 ) -> None:
     """
@@ -107,7 +124,7 @@ def ps(
     with start_run(c, options, skip_unreachable=True) as run:
         rows = [
             row
-            for row in list_rows(_find_projects(run, compose, project, service or ()))
+            for row in list_rows(_find_projects(run, _Selection(compose, project, env_file), service or ()))
             if not service or row.service in service
         ]
         run.show(render_rows(rows), build_json_report("ps", containers=[row._asdict() for row in rows]))
@@ -117,7 +134,7 @@ def ps(
     section=Section.INSPECT,
     featured=2,
     read_only=True,
-    iterable=["compose", "service"],
+    iterable=["compose", "env_file", "service"],
     help=PROJECT_HELP
     | SERVICE_HELP
     | {
@@ -132,6 +149,7 @@ def logs(
     options: Options = HOSTS,
     compose: list[str] | None = None,
     project: str = "",
+    env_file: list[str] | None = None,
     service: list[str] | None = None,
     follow: bool = False,
     tail: str = "all",
@@ -153,7 +171,10 @@ def logs(
         "--",
     ]
     with start_run(c, options, skip_unreachable=True) as run, _end_with_reader():
-        session, rows = run.session, list_rows(_find_projects(run, compose, project, service or ()))
+        session, rows = (
+            run.session,
+            list_rows(_find_projects(run, _Selection(compose, project, env_file), service or ())),
+        )
         _warn_of_silent_hosts(run)
         sources = group_by_key(
             ((row.host, row.project), row.service)
@@ -193,7 +214,7 @@ def logs(
 @cluster_task(
     name="exec",
     section=Section.INSPECT,
-    iterable=["compose", "env"],
+    iterable=["compose", "env_file", "env"],
     help=PROJECT_HELP
     | {
         "service": "the service in whose container the command runs",
@@ -211,6 +232,7 @@ def exec_(
     options: Options = HOSTS,
     compose: list[str] | None = None,
     project: str = "",
+    env_file: list[str] | None = None,
     on: str = "",
     index: int = 1,
     user: str = "",
@@ -231,7 +253,7 @@ def exec_(
         host = found.name if (found := find_host(run.session.fleet, on)) else on
         rows = [
             row
-            for row in list_rows(_find_projects(run, compose, project, [service]))
+            for row in list_rows(_find_projects(run, _Selection(compose, project, env_file), [service]))
             if row.service == service
         ]
         if len(owners := sorted({row.project for row in rows})) > 1:
@@ -270,7 +292,7 @@ def exec_(
 
 @cluster_task(
     section=Section.INSPECT,
-    iterable=["compose", "service"],
+    iterable=["compose", "env_file", "service"],
     help=PROJECT_HELP
     | SERVICE_HELP
     | {"prune": "remove the copies that are left behind, unfinished or set aside, after asking"},
@@ -280,6 +302,7 @@ def data(
     options: Options = CHANGING,
     compose: list[str] | None = None,
     project: str = "",
+    env_file: list[str] | None = None,
     service: list[str] | None = None,
     prune: bool = False,
 ) -> None:
@@ -301,7 +324,7 @@ def data(
     with start_run(
         c, options if prune else replace(options, names=READING.names), skip_unreachable=True
     ) as run:
-        projects = _find_projects(run, compose, project, service or ())
+        projects = _find_projects(run, _Selection(compose, project, env_file), service or ())
         run.progress("", Activity("measuring the data"))
         rows = [
             row
@@ -325,7 +348,7 @@ def data(
 @cluster_task(
     section=Section.CHANGE,
     featured=3,
-    iterable=["compose"],
+    iterable=["compose", "env_file"],
     help=PROJECT_HELP
     | {
         "volumes": "also remove the project's volumes and the copied files; folders with data stay",
@@ -337,6 +360,7 @@ def down(
     options: Options = CHANGING_NETWORK,
     compose: list[str] | None = None,
     project: str = "",
+    env_file: list[str] | None = None,
     volumes: bool = False,
     networks: bool = False,
 ) -> None:
@@ -356,12 +380,13 @@ def down(
     from overweave.projects.down import list_absent_hosts, plan_down
 
     with start_run(c, options, skip_unreachable=True) as run:
-        session, projects = run.session, _find_projects(run, compose, project, guesses=False)
+        session, projects = (
+            run.session,
+            _find_projects(run, _Selection(compose, project, env_file), guesses=False),
+        )
         if session.not_asked and (volumes or networks):
             raise Refused("--volumes and --networks need all hosts", hint="leave them out for now")
-        names = (
-            (project,) if project else tuple(map(read_project_name, choose_sources(session.fleet, compose)))
-        )
+        names = tuple(_Selection(compose, project, env_file).list_names(session.fleet))
         plan = make_plan(
             *(
                 stage

@@ -18,7 +18,7 @@ from overweave.cli.execution.data_options import DATA_HELP, DataOptions, describ
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.inventory_file import DEFAULT_INVENTORY
 from overweave.cli.execution.options import Options, exit_unless
-from overweave.cli.execution.projects import PROJECT_HELP, choose_sources
+from overweave.cli.execution.projects import PROJECT_HELP, apply_compose_options, choose_sources
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.session import (
     Progress,
@@ -38,8 +38,7 @@ from overweave.core.errors import UsageError
 from overweave.core.files import write_atomically
 from overweave.core.model import Fleet
 from overweave.core.protocols import Activity
-from overweave.inventory.compose.read import read_projects
-from overweave.projects.model import Bundle
+from overweave.inventory.compose.read import read_project_name, require_distinct_projects
 from overweave.projects.placement import parse_places, parse_socket_users
 from overweave.projects.plan import UpOptions
 from overweave.projects.read import read_bundle
@@ -68,6 +67,8 @@ UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes")
         "start_empty",
         "replace_files",
         "delete_files",
+        "env_file",
+        "profile",
     ],
     help=PROJECT_HELP
     | DATA_HELP
@@ -76,7 +77,10 @@ UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes")
         "services",
         "fleet-socket": "give this service, such as Traefik, a read-only socket with all hosts' containers "
         "in place of Docker's; it keeps that until you say `none`",
-        "pull": "pull all images again, and build with the newest base images",
+        "profile": "also start the services of this profile; repeat the option for more",
+        "pull": "pull all images again, unless their `pull_policy` forbids it, and build on the newest bases",
+        "build": "also build the images whose `pull_policy` prefers the registry",
+        "no-build": "build nothing: take the images that the hosts or the registry have",
         "remove-orphans": "remove the containers of services that are no longer active in the files",
         "timeout": "how many seconds a health check or a job may take (default: 600)",
         "save-inventory": f"write the hosts and projects to {DEFAULT_INVENTORY}, without asking",
@@ -100,6 +104,10 @@ def up(
     start_empty: list[str] | None = None,
     replace_files: list[str] | None = None,
     delete_files: list[str] | None = None,
+    env_file: list[str] | None = None,
+    profile: list[str] | None = None,
+    build: bool = False,
+    no_build: bool = False,
 ) -> None:
     """
     Run a Compose project across the hosts.
@@ -120,7 +128,18 @@ def up(
     ):
         progress("", "warning: there is an inventory already, so none is written")
     progress("", Activity("reading the Compose files"))
-    sources, bundles = _read_bundles(wanted, compose, project)
+    if build and no_build:
+        raise UsageError("--build and --no-build contradict each other", hint="leave one out")
+    sources = [
+        apply_compose_options(s, env_file, profile) for s in _choose_projects(wanted, compose, project)
+    ]
+    bundles = [
+        read_bundle(source, wanted.names, build or (False if no_build else None)) for source in sources
+    ]
+    if len(require_distinct_projects(zip(sources, (b.summary for b in bundles), strict=True))) < len(sources):
+        raise UsageError(
+            "a project is named twice", hint="give each once, or give it another `project:` in the inventory"
+        )
     users = parse_socket_users(fleet_socket or (), bundles)
     bundles = [
         replace(bundle, fleet_socket=source.fleet_socket, socket_option=users.get(bundle.name))
@@ -153,7 +172,7 @@ def up(
         if options.dry_run:
             planned, replaces = make_plan(), options.replace_network
             checked, facts = deploy.run_preflight(session, replace_network=replaces)
-            planned.require_whole_fleet(facts)
+            planned.require_fitting_fleet(facts)
             main = deploy.build_deployment_plan(session, facts, replace_network=replaces, checked=checked)
             further = preview_further_networks(session, summaries, replace_network=replaces or planned.adopts)
             plan = Plan(main.stages + further.stages + planned.plan.stages)
@@ -187,7 +206,8 @@ def up(
             progress("", f"{proof.summary}; no service was started")
             exit_unless(False)
         names = [bundle.name for bundle in bundles]
-        verdict = check_projects(session, names, partial(check_placements, session, names))
+        warnings = planned.list_warnings(session.found)
+        verdict = check_projects(session, names, lambda: [*check_placements(session, names), *warnings])
         run.show(check_text.render_verdict(verdict), report(check=check_data.verdict_to_json(verdict)))
     if not fleet.read_inventory(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config).fleet:
         pinned = [replace(source, project=name) for source, name in zip(sources, names, strict=True)]
@@ -197,32 +217,18 @@ def up(
     exit_unless(verdict.healthy)
 
 
-def _read_bundles(
-    wanted: Fleet, files: list[str] | None, name: str
-) -> tuple[list[ComposeSource], list[Bundle]]:
-    """Read the command's projects. ``name`` chooses one of the inventory's, or names any other."""
+def _choose_projects(wanted: Fleet, files: list[str] | None, name: str) -> list[ComposeSource]:
+    """Return the command's projects. ``name`` chooses one of the inventory's, or names any other."""
     chosen = choose_sources(wanted, files) or [ComposeSource(Path.cwd())]
     sources = list(
         dict.fromkeys(
             source if source in wanted.compose else replace(source, project=name) for source in chosen
         )
     )
-    summaries = read_projects(sources, wanted.names)
-    if len(summaries) < len(sources):
-        raise UsageError(
-            "a project is named twice", hint="give each once, or give it another `project:` in the inventory"
-        )
-    pairs = [
-        (source, summary)
-        for source, summary in zip(sources, summaries, strict=True)
-        if name in ("", summary.name)
-    ]
-    if not pairs:
-        raise UsageError(
-            f"the inventory has no project {name!r}",
-            hint=f"it has {', '.join(summary.name for summary in summaries)}",
-        )
-    return [source for source, _ in pairs], [read_bundle(*pair) for pair in pairs]
+    names = {source: read_project_name(source) for source in sources} if name else {}
+    if name and name not in names.values():
+        raise UsageError(f"the inventory has no project {name!r}", hint=f"it has {', '.join(names.values())}")
+    return [source for source in sources if names.get(source, "") == name]
 
 
 def _confirm_once(run: TaskRun) -> Callable[[UpPlan, Plan], None]:

@@ -4,16 +4,30 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from overweave.core.compose import ComposeSource
 from overweave.core.model import Fleet
+from overweave.core.wording import split_comma_list
 from overweave.inventory.compose.read import DEFAULT_FILES
 
 PROJECT_HELP = {
     "compose": "the project's Compose file or folder, or FILE:OVERRIDE; repeat the option for more projects",
     "project": "the project's name, as with Compose's -p",
+    "env-file": "read the project's variables from this file, in place of .env; repeat the option for more",
 }
+
+
+def apply_compose_options(
+    source: ComposeSource, env_files: Sequence[str] | None, profiles: Sequence[str] | None = None
+) -> ComposeSource:
+    """Return a project with the values of --env-file and --profile, which replace the inventory's."""
+    return replace(
+        source,
+        env_files=tuple(Path(os.path.abspath(path)) for path in env_files or ()) or source.env_files,
+        profiles=tuple(split_comma_list(*profiles or ())) or source.profiles,
+    )
 
 
 def choose_sources(fleet: Fleet, files: Sequence[str] | None) -> list[ComposeSource]:

@@ -337,4 +337,10 @@ def format_projects(sources: Iterable[ComposeSource], folder: Path) -> str:
         lines.append(f"  - file: {file}")
         lines += [f"    overrides: [{', '.join(overrides)}]"] if overrides else []
         lines += [f"    project: {format_yaml_value(source.project)}"] if source.project else []
+        env_files = (format_yaml_value(os.path.relpath(path, folder)) for path in source.env_files)
+        for key, values in (
+            ("env_files", list(env_files)),
+            ("profiles", list(map(format_yaml_value, source.profiles))),
+        ):
+            lines += [f"    {key}: [{', '.join(values)}]"] if values else []
     return "\n".join(lines) + "\n"

@@ -14,7 +14,7 @@ from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line, to_safe_text
 from overweave.core.wording import format_count, join_first_items
 from overweave.projects.changes import FILE_STATES
-from overweave.projects.facts import States, find_placement
+from overweave.projects.facts import States, find_differing_replicas, find_placement
 
 from .serialise import JsonObject
 from .terminal import create_plain_table, summarize
@@ -28,7 +28,9 @@ STYLE_CODES = re.compile(r"\x1b\[[0-9;]*[mK]")
 
 
 class Row(NamedTuple):
-    """A container, or a placed service without one. ``placed`` is False if it belongs on another host."""
+    """A container, or a placed service without one. ``placed`` is False if it belongs on another host.
+    ``image_content`` tells images apart on all hosts; it ``differs`` if the service's replicas have
+    several."""
 
     project: str
     service: str
@@ -39,12 +41,14 @@ class Row(NamedTuple):
     image: str = ""
     ports: str = ""
     placed: bool = True
+    image_content: str = ""
+    differs: bool = False
 
 
 def list_rows(projects: Mapping[str, States]) -> list[Row]:
     rows: list[Row] = []
     for name, states in projects.items():
-        placement = find_placement(states)
+        placement, differing = find_placement(states), find_differing_replicas(states)
         for host, state in states.items():
             rows += (
                 Row(
@@ -57,6 +61,8 @@ def list_rows(projects: Mapping[str, States]) -> list[Row]:
                     c.image,
                     c.ports,
                     host in placement["services"].get(c.service, [host]),
+                    c.image_content,
+                    c.image_content in differing.get(c.service, ()),
                 )
                 for c in sorted(state.containers)
             )
@@ -77,17 +83,11 @@ def render_rows(rows: Sequence[Row]) -> RenderableType:
     for row in rows:
         service = f"{row.project}/{row.service}" if has_several else row.service
         status = row.status if row.placed else f"{row.status}, NOT PLACED HERE"
-        is_fine = (
-            re.match(r"Up |Exited \(0\)|down", row.status) and "unhealthy" not in row.status and row.placed
-        )
-        cells = (
-            service,
-            row.host,
-            row.name,
-            row.image.removeprefix("sha256:")[: 12 if row.image.startswith("sha256:") else None],
-            status,
-            row.ports,
-        )
+        is_well = re.match(r"Up |Exited \(0\)|down", row.status) and "unhealthy" not in row.status
+        is_fine = is_well and row.placed and not row.differs
+        image = row.image.removeprefix("sha256:")[: 12 if row.image.startswith("sha256:") else None]
+        image += f", DIFFERS: {row.image_content[-12:]}" if row.differs else ""
+        cells = (service, row.host, row.name, image, status, row.ports)
         table.add_row(*(Text(to_safe_line(cell)) for cell in cells), style="" if is_fine else "red")
     return table
 
@@ -101,7 +101,11 @@ def render_placements(projects: Sequence[ProjectPlan]) -> Iterator[RenderableTyp
     for project in projects:
         table = create_plain_table(f"project {project.name}", "runs on", "because", overflow="fold")
         for name, place in project.places.items():
-            table.add_row(Text(name), Text(", ".join(place.hosts)), Text(place.why, style="dim"))
+            table.add_row(
+                Text(_count_replicas(project, name)),
+                Text(", ".join(place.hosts)),
+                Text(place.why, style="dim"),
+            )
         yield from (Text(), table)
         yield from _render_notes(project)
 
@@ -111,7 +115,9 @@ def summarize_placements(projects: Sequence[ProjectPlan]) -> RenderableType:
     of several projects."""
     lines = []
     for project in projects:
-        by_hosts = group_by_key((tuple(place.hosts), name) for name, place in project.places.items())
+        by_hosts = group_by_key(
+            (hosts, _count_replicas(project, name)) for name, hosts in project.hosts.items()
+        )
         if projects[1:] or len(by_hosts) > MAX_PLACEMENT_LINES:
             hosts = tuple(dict.fromkeys(h for place in project.places.values() for h in place.hosts))
             by_hosts = {hosts: [format_count(len(project.places), "service")]}
@@ -123,6 +129,11 @@ def summarize_placements(projects: Sequence[ProjectPlan]) -> RenderableType:
         ]
         lines += _render_notes(project)
     return summarize(Group(*render_placements(projects)), Group(*lines))
+
+
+def _count_replicas(project: ProjectPlan, name: str) -> str:
+    count, has_several_hosts = project.bundle.services[name].replicas, bool(project.hosts[name][1:])
+    return name if count == 1 else f"{name} ({count}{' each' if has_several_hosts else ''})"
 
 
 def _render_notes(project: ProjectPlan) -> list[Text]:
@@ -141,6 +152,9 @@ def _render_notes(project: ProjectPlan) -> list[Text]:
         lines.append(
             Text(to_safe_text(f"variables that change in {project.name}: {', '.join(project.variables)}"))
         )
+    if moved := project.images.moved_tags:
+        tags = (f"{image} on {summarize_hosts(hosts, MAX_HOSTS_LENGTH)}" for image, hosts in moved.items())
+        lines.append(Text(to_safe_text(f"tags that may move: {'; '.join(tags)}")))
     return lines
 
 
@@ -148,7 +162,11 @@ def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
     return [
         {
             "project": project.name,
-            "services": {name: place._asdict() for name, place in project.places.items()},
+            "services": {
+                name: place._asdict() | {"replicas": project.bundle.services[name].replicas}
+                for name, place in project.places.items()
+            },
+            "moved_tags": project.images.moved_tags,
             "notes": project.notes,
             "files": [
                 {"host": found.host, "state": FILE_STATES[found.action], "paths": found.paths}

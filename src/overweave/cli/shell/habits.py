@@ -19,7 +19,7 @@ SSH_FLAGS = ("-H", "-i", "-S")
 
 
 COMPOSE_FLAGS = {
-    "up": {"-d": "", "--detach": "", "--build": "", "--wait": "", "-f": "--compose"},
+    "up": {"-d": "", "--detach": "", "--wait": "", "-f": "--compose"},
     "down": {"-f": "--compose"},
     "ps": {"-a": "", "--all": "", "-f": "--compose"},
     "data": {"-f": "--compose"},
@@ -35,6 +35,7 @@ COMPOSE_FLAGS = {
     },
 }
 """Compose's options by task, with ours for them; "" for what the task does anyway."""
+PULL_WORDS = (["always"], ["missing"], ["never"], ["policy"])
 
 
 def expand_short_names(words: Sequence[str], tasks: Container[str]) -> list[str]:
@@ -56,7 +57,9 @@ def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -
         word = rest.pop(0)
         if (task, word) == ("exec", "-i") and not (rest and os.path.isfile(os.path.expanduser(rest[0]))):
             continue  # It is Docker's --interactive, and names no ssh key.
-        if word.startswith("-"):
+        if task == "up" and (word.startswith("--pull=") or (word == "--pull" and rest[:1] in PULL_WORDS)):
+            translated += _translate_pull(word.partition("=")[2] or rest.pop(0))
+        elif word.startswith("-"):
             flag = flags.get(word, word)
             has_value = flag in takes_value and rest and (rest[0] == "-" or not rest[0].startswith("-"))
             if has_value and flag == MOVE_FLAG:
@@ -73,6 +76,12 @@ def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -
             translated.insert(1, f"--service={word}")
             has_service = True
     return translated, []
+
+
+def _translate_pull(policy: str) -> list[str]:
+    if policy not in ("always", "missing", "policy"):
+        raise UsageError(f"--pull has no value {policy!r}", hint="set a `pull_policy` in the Compose file")
+    return ["--pull"] if policy == "always" else []
 
 
 def find_help_topic(words: Sequence[str], tasks: Collection[str], plain: Collection[str] = ()) -> str | None:

@@ -61,7 +61,7 @@ class ProjectLoader:
         self, files: Sequence[Path], name: str, variables: Variables, profiles: Sequence[str]
     ) -> dict[str, Any]:
         """Return the project's name and sections. ``services`` has the active ones, and ``inactive`` the
-        names of the others. Raises `ComposeError`."""
+        others. Raises `ComposeError`."""
         name = name or self.derive_name(files, variables)
         model = self._load_files(files, files[0].parent, {**variables, "COMPOSE_PROJECT_NAME": name}, 0)
         active = {
@@ -80,7 +80,7 @@ class ProjectLoader:
             require_resolved(
                 [*map(service.get, NETWORK_KEYS), *map(networks.get, service.get("networks") or ())]
             )
-        inactive = [key for key in model.get("services", {}) if key not in services]
+        inactive = {key: body for key, body in model.get("services", {}).items() if key not in services}
         return model | {"name": name, "services": services, "inactive": inactive, "networks": networks}
 
     def derive_name(self, files: Sequence[Path], variables: Variables) -> str:
@@ -116,7 +116,9 @@ class ProjectLoader:
             }
             sections = {
                 key: _normalize_section(
-                    interpolate_values(document.get(key), variables, strict=False), f"{path}: {key}", folder
+                    interpolate_values(document.get(key), variables, strict=IS_COMPLETE in variables),
+                    f"{path}: {key}",
+                    folder,
                 )
                 for key in self._sections
             }

@@ -27,8 +27,12 @@ SHIPPING_KEYS = (
     "secrets",
     "configs",
     "security_opt",
+    "pre_start",
+    "ports",
+    "devices",
+    "extra_hosts",
 )
-"""The keys that decide which images and files a host needs."""
+"""The keys that decide which images, files and ports a host needs."""
 RELATIVE_MARK = "/./"
 """Precedes the value of $PWD, so that a path which begins with it still counts as relative."""
 REMOTE_PATH = re.compile(r"[a-z][a-z0-9+-]*://|git@|service:")
@@ -137,6 +141,7 @@ def normalize_service(service: dict[str, Any], folder: Path, what: str) -> dict[
             context=lambda path: resolve_path(path or ".", folder),
             args=index_settings,
             secrets=index_sources,
+            ssh=index_settings,
             additional_contexts=lambda paths: {
                 name: resolve_path(path, folder) for name, path in index_settings(paths).items()
             },
@@ -153,6 +158,9 @@ def normalize_service(service: dict[str, Any], folder: Path, what: str) -> dict[
         secrets=index_sources,
         configs=index_sources,
         build=normalize_build,
+        extra_hosts=lambda value: (
+            [f"{k}={v}" for k, v in value.items()] if isinstance(value, dict) else value
+        ),
     )
 
 
@@ -166,7 +174,17 @@ def normalize_resource(resource: dict[str, Any], folder: Path, what: str) -> dic
             return {key: label if isinstance(label, UnresolvedText) else text for label, key, text in pairs}
         return require_mapping(value, what)
 
-    return _convert_keys(resource, labels=index_labels, file=lambda path: path and resolve_path(path, folder))
+    def resolve_device(options: Any) -> Any:
+        device = str(index_settings(options).get("device") or "")
+        is_relative = device.startswith((RELATIVE_MARK, ".")) and "bind" in str(options.get("o"))
+        return options | {"device": resolve_path(device, folder)} if is_relative else options
+
+    return _convert_keys(
+        resource,
+        labels=index_labels,
+        file=lambda path: path and resolve_path(path, folder),
+        driver_opts=resolve_device,
+    )
 
 
 def _convert_keys(mapping: dict[str, Any], **converters: Callable[[Any], Any]) -> dict[str, Any]:
@@ -198,6 +216,10 @@ def _parse_mount(mount: Any, folder: Path, what: str) -> dict[str, Any]:
     return parsed
 
 
+def _is_address_pool(item: object) -> bool:
+    return isinstance(item, dict) and bool(item.keys() & {"subnet", "ip_range", "gateway", "aux_addresses"})
+
+
 def merge_values(base: Any, override: Any) -> Any:
     """Merge a later file's value into an earlier one: mappings by key, and lists by appending."""
     if isinstance(override, Replacement):
@@ -211,7 +233,7 @@ def merge_values(base: Any, override: Any) -> Any:
                 merged[key] = merge_values(merged.get(key), value)
         return merged
     if isinstance(base, list) and isinstance(override, list) and base != override:
-        if base and (pool := next((item for item in override if isinstance(item, dict)), None)):
+        if base and (pool := next(filter(_is_address_pool, override), None)):
             # Versions of Compose differ in how they merge these.
             raise ComposeError(
                 f"{get_location(pool.get('subnet'), 'ipam')}: an earlier file has another `ipam: config:`",

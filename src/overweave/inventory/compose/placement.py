@@ -20,7 +20,7 @@ NAMESPACES = {"network_mode": "network", "pid": "process", "ipc": "IPC"}
 
 
 class Dependency(NamedTuple):
-    """An entry of `depends_on`. With ``restart``, the service is recreated after the one that it needs."""
+    """An entry of `depends_on`. With ``restart``, the service restarts when the other is replaced."""
 
     condition: str = "service_started"
     restart: bool = False
@@ -80,8 +80,7 @@ def _order_groups(needs: Mapping[str, list[str]]) -> list[str]:
 
 def find_dependencies(service: Mapping[str, Any]) -> dict[str, Dependency]:
     """Return the services that Compose starts before this one."""
-    modes = (str(service.get(key)).partition(":") for key in NAMESPACES)
-    found = {other: Dependency() for other, _ in _split_entries(service, "links")}
+    found = {other: Dependency(restart=True) for other, _ in _split_entries(service, "links")}
     for other, written in (service.get("depends_on") or {}).items():
         entry = index_settings(written)
         found[other] = Dependency(
@@ -89,9 +88,15 @@ def find_dependencies(service: Mapping[str, Any]) -> dict[str, Dependency]:
             is_true(entry.get("restart")),
             is_true(entry.get("required", True)),
         )
-    owners = [other for kind, _, other in modes if kind == "service"]
-    owners += (other for other, _ in _split_entries(service, "volumes_from") if other != "container")
+    owners = _list_owners(service)
     return found | {other: found.get(other, Dependency())._replace(restart=True) for other in owners}
+
+
+def _list_owners(service: Mapping[str, Any]) -> list[str]:
+    """Return the services whose namespaces or volumes this one has."""
+    modes = (str(service.get(key)).partition(":") for key in NAMESPACES)
+    owners = [other for kind, _, other in modes if kind == "service"]
+    return owners + [other for other, _ in _split_entries(service, "volumes_from") if other != "container"]
 
 
 def _split_entries(service: Mapping[str, Any], key: str) -> list[tuple[str, str]]:
@@ -111,6 +116,8 @@ def _list_ties(services: Mapping[str, Any]) -> Iterator[tuple[list[str], str]]:
         for other, alias in _split_entries(service, "links"):
             if alias not in ("", other):
                 yield [name, other], f"{name} knows {other} by the link alias {alias}"
+            elif service.get("network_mode") in ("bridge", "default"):
+                yield [name, other], f"{name} links to {other} on Docker's default bridge"
         for other, rest in _split_entries(service, "volumes_from"):
             other = containers.get(rest.partition(":")[0], "") if other == "container" else other
             yield [name, other], f"{name} has the volumes of {other}"

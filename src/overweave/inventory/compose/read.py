@@ -45,9 +45,15 @@ class ProjectFiles(NamedTuple):
 
 def read_projects(sources: Iterable[ComposeSource], hosts: Sequence[str]) -> tuple[ComposeProject, ...]:
     """Read the projects, whose networks are to be on these hosts. Raises `ComposeError`."""
+    return require_distinct_projects((source, read_project(source, hosts)) for source in sources)
+
+
+def require_distinct_projects(
+    read: Iterable[tuple[ComposeSource, ComposeProject]],
+) -> tuple[ComposeProject, ...]:
+    """Return each project once. Raises `ComposeError` if two that differ have the same name."""
     projects: dict[str, ComposeProject] = {}
-    for source in sources:
-        project = read_project(source, hosts)
+    for source, project in read:
         if projects.setdefault(project.name, project) != project:
             raise ComposeError(
                 f"{source.file}: another file is the project {project.name}, too",
@@ -104,7 +110,14 @@ def read_project_name(source: ComposeSource) -> str:
 def read_project(source: ComposeSource, hosts: Sequence[str]) -> ComposeProject:
     """Read one project as `docker compose up` in its folder would. Raises `ComposeError`."""
     found, loader = find_project_files(source), ProjectLoader()
-    files, model = found.files, _resolve_model(loader, found, source.project)
+    return summarize_project(_resolve_model(loader, found, source.project), found, loader, hosts)
+
+
+def summarize_project(
+    model: dict[str, Any], found: ProjectFiles, loader: ProjectLoader, hosts: Sequence[str]
+) -> ComposeProject:
+    """Return the networks and ties of a resolved project. Raises `ComposeError`."""
+    files = found.files
     of_shell = tuple(name for name in _list_network_variables(loader) if name in os.environ)
     if not PROJECT_NAME.fullmatch(name := model["name"]):
         hint = "give it a `name:` of lower-case letters, digits, '-' and '_'"
@@ -117,8 +130,16 @@ def read_project(source: ComposeSource, hosts: Sequence[str]) -> ComposeProject:
     # The project's folder may have another name on the hosts.
     command = shlex.join(("docker", "compose", "-p", name, *found.options, "up", "-d", "--no-deps"))
     groups = group_services(model, command)
+    has_builds = any(service.get("build") for service in model["services"].values())
     return ComposeProject(
-        name, networks, tuple(reader.external), groups, tuple(reader.notes), of_shell, reader.names
+        name,
+        networks,
+        tuple(reader.external),
+        groups,
+        tuple(reader.notes),
+        of_shell,
+        reader.names,
+        has_builds,
     )
 
 
@@ -157,7 +178,6 @@ def _resolve_model(loader: ProjectLoader, found: ProjectFiles, name: str) -> dic
     """
     for path in found.files:
         read_project_file(path)
-    options = [*found.options, *(("-p", name) if name else ())]
     variables = read_variables(found.env_files, os.environ | {"PWD": str(found.folder)})
     try:
         own = loader.resolve_project(found.files, name, variables, found.profiles)
@@ -165,14 +185,39 @@ def _resolve_model(loader: ProjectLoader, found: ProjectFiles, name: str) -> dic
     except (UnsetVariable, LimitExceeded):
         raise
     except ComposeError:
-        if by_compose := _run_compose_config(found.folder, options):
+        if by_compose := _run_compose_config(found, name):
             return by_compose
         raise
-    return _run_compose_config(found.folder, options) or own
+    return _run_compose_config(found, name) or own
 
 
-def _run_compose_config(folder: Path, options: Sequence[str]) -> dict[str, Any] | None:
+def resolve_whole_project(
+    found: ProjectFiles, name: str, variables: Variables
+) -> tuple[dict[str, Any], ProjectLoader]:
+    """Return a project with all that its hosts need, and the loader that has read it. Raises `ComposeError`.
+
+    Compose is asked only about a project that our loader refuses. If it accepts that, as with a key that is
+    newer than we are, it supplies the networks.
+    """
+    files = [Path(os.path.abspath(path)) for path in found.files]
+    try:
+        loader = ProjectLoader()
+        model = loader.resolve_project(files, name, variables, found.profiles)
+        validate_project(model, (loader.documents[path] for path in files))
+    except (UnsetVariable, LimitExceeded):
+        raise
+    except ComposeError:
+        if not (by_compose := _run_compose_config(found, name)):
+            raise
+        loader = ProjectLoader(("volumes", "secrets", "configs"))
+        model = loader.resolve_project(files, by_compose["name"], variables, found.profiles)
+        model["networks"] = by_compose["networks"]
+    return model, loader
+
+
+def _run_compose_config(found: ProjectFiles, name: str) -> dict[str, Any] | None:
     """Return the project by `docker compose config`, or None if that is not installed or fails."""
+    folder, options = found.folder, [*found.options, *(("-p", name) if name else ())]
     try:
         with subprocess.Popen(
             ("docker", "compose", *options, "config", "--format", "json"),

@@ -24,20 +24,44 @@ NETWORK_TYPES = ("nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs")
 def get_volume_name(model: Mapping[str, Any], key: str) -> str:
     """Return the name that a volume of the project has in Docker."""
     volume = model["volumes"].get(key) or {}
-    external = volume.get("external")
-    default = key if isinstance(external, dict) or is_true(external) else f"{model['name']}_{key}"
-    return str(volume.get("name") or index_settings(external).get("name") or default)
+    default = key if _is_external(volume) else f"{model['name']}_{key}"
+    return str(volume.get("name") or index_settings(volume.get("external")).get("name") or default)
+
+
+def _is_external(volume: Mapping[str, Any]) -> bool:
+    return isinstance(volume.get("external"), dict) or is_true(volume.get("external"))
+
+
+def _get_volume(model: Mapping[str, Any], mount: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the entry of `volumes:` for a mount; it is empty for a mount of another type."""
+    return (mount.get("type") == "volume" and model["volumes"].get(str(mount.get("source")))) or {}
+
+
+def is_external_volume(model: Mapping[str, Any], mount: Mapping[str, Any]) -> bool:
+    return _is_external(_get_volume(model, mount))
+
+
+def _get_volume_options(model: Mapping[str, Any], mount: Mapping[str, Any]) -> dict[str, Any]:
+    return index_settings(_get_volume(model, mount).get("driver_opts"))
+
+
+def find_device(model: Mapping[str, Any], mount: Mapping[str, Any]) -> Path | str:
+    """Return the folder to which a mounted volume is bound by its `driver_opts`; "" for other mounts."""
+    options = _get_volume_options(model, mount)
+    if "bind" not in str(options.get("o")):
+        return ""
+    device = options.get("device")
+    return device if isinstance(device, Path) else os.path.normpath(str(device))
 
 
 def find_storage(model: Mapping[str, Any], mount: Mapping[str, Any]) -> tuple[str, Path | str] | None:
     """Return ("volume", its name) or ("path", the path) for a mount; None if all hosts have the same."""
     source = mount.get("source")
     if source and mount.get("type") == "volume":
-        options = index_settings((model["volumes"].get(str(source)) or {}).get("driver_opts"))
-        if options.get("type") in NETWORK_TYPES:
+        if _get_volume_options(model, mount).get("type") in NETWORK_TYPES:
             return None
-        if "bind" in str(options.get("o")):
-            return "path", os.path.normpath(str(options.get("device")))
+        if device := find_device(model, mount):
+            return "path", device
         return "volume", get_volume_name(model, str(source))
     return (
         ("path", source)

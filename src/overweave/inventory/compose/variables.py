@@ -18,14 +18,17 @@ MAX_VALUE_LENGTH, MAX_NESTING = 1 << 16, 50
 TOKEN = re.compile(
     r"\$(?:\$|(?P<bare>[A-Za-z_]\w*)|\{(?:(?P<name>[A-Za-z_]\w*)(?P<rule>\}|:?[-+?]))?)|[{}]", re.A
 )
+BLANKS = r"[ \t\v\f\r\x85\xa0]*+"
 ASSIGNMENT = re.compile(
-    r"""[ \t]*+(?:(?:export[ \t]++)?(?P<name>[\w.\[\]-]++)[ \t]*+
-        (?:[=:][ \t]*+(?:'(?P<literal>(?:[^'\\]|\\.)*+)'|"(?P<quoted>(?:[^"\\]|\\.)*+)"
-            |(?!["'])(?P<plain>[^\n]*+)))?
-        )?[ \t]*+(?:\#[^\n]*+)?(?:\n|\Z)""",
+    rf"""(?:(?:export[ \t]++)?(?P<name>[\w.\[\]-]++){BLANKS}
+        (?:[=:]{BLANKS}(?:'(?P<literal>(?:[^'\\]|\\.)*+)'|"(?P<quoted>(?:[^"\\]|\\.)*+)"
+            |(?!["'])(?P<plain>[^\n]*+))|(?=[\n\#]|\Z))
+        |(?=\#))(?:[ \t]*+\#[^\n]*+)?""",
     re.VERBOSE | re.DOTALL,
 )
-ESCAPES = {"n": "\n", "r": "\r", "t": "\t", "\\": "\\", '"': '"', "$": "$$"}
+"""A statement of an env file. After a closing quote, the next one may follow on the same line."""
+SPACE = re.compile(r"\s*")
+ESCAPES = dict(zip('abfnrtv\\"', '\a\b\f\n\r\t\v\\"', strict=True)) | {"$": "$$"}
 
 
 class UnsetVariable(ComposeError):
@@ -35,9 +38,10 @@ class UnsetVariable(ComposeError):
 def iter_assignments(path: Path) -> Iterator[tuple[re.Match[str], str]]:
     """Yield each entry of an env file that names a variable, with its place. Raises `ComposeError`."""
     text, position, line = read_project_file(path, any_bytes=True), 0, 1
-    while position < len(text):
+    while (start := SPACE.match(text, position).end()) < len(text):  # type: ignore[union-attr]
+        line += text.count("\n", position, start)
         where = f"{path}, line {line}"
-        if not (match := ASSIGNMENT.match(text, position)):
+        if not (match := ASSIGNMENT.match(text, start)):
             raise ComposeError(f"{where}: this is not NAME=VALUE", hint="correct it, or close its quotes")
         position, line = match.end(), line + match[0].count("\n")
         if match["name"]:
@@ -57,6 +61,13 @@ def read_variables(env_files: Iterable[Path], environment: Variables) -> Variabl
     return variables
 
 
+def read_raw_variables(path: Path) -> dict[str, str | None]:
+    """Return the variables of an env file with ``format: raw``. One without a value is passed on."""
+    lines = (line.lstrip() for line in read_project_file(path, any_bytes=True).split("\n"))
+    entries = (line.partition("=") for line in lines if line and not line.startswith("#"))
+    return {name: value if equals else None for name, equals, value in entries}
+
+
 def find_variable_names(value: object) -> set[str]:
     """Return the variables to which the texts in a value refer."""
     return {name for match in TOKEN.finditer(str(value)) if (name := match["bare"] or match["name"])}
@@ -67,8 +78,15 @@ def _parse_value(assignment: re.Match[str], variables: Variables, where: str) ->
         return assignment["literal"].replace("\\'", "'")
     if assignment["plain"] is not None:
         return interpolate(assignment["plain"].partition(" #")[0].rstrip(), variables, where)
-    unescaped = re.sub(r"\\(.)", lambda match: ESCAPES.get(match[1], match[0]), assignment["quoted"])
+    unescaped = re.sub(r"\\(?:0([0-3][0-7]{2})|0\d{0,3}|.)", _replace_escape, assignment["quoted"])
     return interpolate(unescaped, variables, where)
+
+
+def _replace_escape(match: re.Match[str]) -> str:
+    if match[0].startswith("\\0"):
+        # Compose drops the zero of a number that it can't read.
+        return chr(int(match[1], 8)) if match[1] else f"\\{match[0][2:]}"
+    return ESCAPES.get(match[0][1], match[0])
 
 
 def get_variable(variables: Variables, name: str) -> str | None:

@@ -23,6 +23,7 @@ from .places import Places
 
 LABELS_BY_PROGRAM = {"traefik": "traefik.", "caddy-docker-proxy": "caddy", "prometheus": "prometheus"}
 """The last part of an image's name, and how the labels for that program begin."""
+GO_BETWEEN = re.compile(r"sock|docker[-_]?proxy|socat", re.IGNORECASE)
 ROUTER_RULE = re.compile(r"traefik\.((?:http|tcp)\.routers\.[^.]+)\.rule", re.IGNORECASE)
 Located = tuple[str, Container]
 
@@ -37,12 +38,12 @@ def check_proxies(live: Live, places: Places) -> Iterator[Fault]:
 
 def find_proxy_problems(containers: Sequence[Located]) -> Iterator[Finding]:
     """Report proxies that can't see the containers with their labels, and routers with several rules."""
-    programs = (
-        (re.split("[:@]", c.image.rpartition("/")[2])[0], (host, c)) for host, c in containers if c.socket
-    )
-    for program, proxies in group_by_key(programs).items():
+    programs = ((re.split("[:@]", c.image.rpartition("/")[2])[0], (host, c)) for host, c in containers)
+    for program, found in group_by_key(programs).items():
         if not (prefix := LABELS_BY_PROGRAM.get(program)):
             continue
+        readers = filter(None, (_find_socket_reader(located, containers) for located in found))
+        proxies = list({_describe(reader): reader for reader in readers}.values())
         labelled = [
             (host, c)
             for host, c in containers
@@ -57,6 +58,19 @@ def find_proxy_problems(containers: Sequence[Located]) -> Iterator[Finding]:
             if missed and proxy.socket != API_SOCKET:
                 yield _warn_of_local_socket(host, proxy, missed)
             yield from _find_router_conflicts(host, proxy, seen if program == "traefik" else ())
+
+
+def _find_socket_reader(proxy: Located, containers: Sequence[Located]) -> Located | None:
+    """Return the container that reads a socket for a proxy: itself, or a go-between on one of its
+    networks."""
+    if proxy[1].socket:
+        return proxy
+    neighbours = (
+        (host, c)
+        for host, c in containers
+        if c.socket and {*c.networks} & {*proxy[1].networks} and GO_BETWEEN.search(f"{c.name} {c.image}")
+    )
+    return next(neighbours, None)
 
 
 def _describe(located: Located) -> str:

@@ -1,0 +1,38 @@
+"""Lets Compose work on a project's files outside its folder."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+from typing import TYPE_CHECKING, Any
+
+from overweave.agent.model.placement import SCRATCH_FOLDER
+
+from .file_actions import choose_actions
+from .files import apply_actions
+from .frames import Failure
+from .project import HostProject, run_program
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+
+@contextlib.contextmanager
+def receive_scratch_files(files: dict[str, Any], scopes: dict[str, str]) -> Iterator[None]:
+    shutil.rmtree(SCRATCH_FOLDER, ignore_errors=True)
+    try:
+        apply_actions({}, files, scopes, choose_actions({}, files, scopes))
+        yield
+    finally:
+        shutil.rmtree(SCRATCH_FOLDER, ignore_errors=True)
+
+
+def verify_files(
+    project: HostProject, files: dict[str, Any], scopes: dict[str, str], folder: str, services: list[str]
+) -> None:
+    """Raise `Failure` unless Compose accepts the files, and finds exactly these services in them."""
+    with receive_scratch_files(files, scopes):
+        command = ("docker", "compose", "config", "--services")
+        found = run_program("Compose refuses the project", *command, folder=folder).split()
+    if set(found) != set(services):
+        raise Failure(f"Compose would run {', '.join(sorted(found))} here, and not {', '.join(services)}")

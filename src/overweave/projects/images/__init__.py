@@ -1,0 +1,1 @@
+"""How each host gets the images of its services."""

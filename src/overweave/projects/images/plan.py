@@ -1,0 +1,304 @@
+"""Plans how each host gets its images. Pure.
+
+An image is pulled or built once for each processor architecture, and the other hosts get exactly that one.
+A tag moves only by a pull or a build. If a host's tag means another image than the service runs elsewhere,
+that tag stays, and the service's image gets a second one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from overweave.core.errors import Refused
+from overweave.core.grouping import group_by_key
+from overweave.core.model import Images
+from overweave.projects.facts import States
+from overweave.projects.model import Build, Bundle
+from overweave.projects.shipment import pack_builds
+from overweave.remote.steps import Stage, Step
+
+from .needs import Need, list_needs
+from .running import Source, find_kept_tag, find_source, find_tagged_image
+from .steps import BuildImages, CopyImage, PullServiceImage, UploadServiceImage
+
+Key = tuple[str, str]
+"""An image and a processor architecture."""
+
+
+@dataclass
+class ImagePlan:
+    """What happens to a project's images.
+
+    - ``tags``: each host's `ProjectRecord.kept_images`.
+    - ``changed``: each host and name that may get another image.
+    - ``moved_tags``: by name, the hosts on which it has meant something that we did not build.
+    - ``builds``: what each host may have to build.
+    """
+
+    tags: dict[str, dict[str, list[str]]]
+    stages: list[Stage] = field(default_factory=list)
+    changed: set[tuple[str, str]] = field(default_factory=set)
+    moved_tags: dict[str, list[str]] = field(default_factory=dict)
+    builds: dict[str, list[Build]] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+
+    def get_image(self, bundle: Bundle, host: str, service: str) -> str:
+        return self.tags[host].get(service, [bundle.services[service].image])[-1]
+
+
+@dataclass
+class _Round:
+    """Images that are fetched or built side by side, and then copied. ``builds`` is by host."""
+
+    fetches: list[Step] = field(default_factory=list)
+    builds: dict[str, dict[str, Build]] = field(default_factory=dict)
+    copies: dict[tuple[str, str], Step] = field(default_factory=dict)
+
+
+@dataclass
+class ImagePlanner:
+    """``moving`` has the source and the target of each service that moves with its data. ``can_build`` says
+    whether a host has all that some builds need."""
+
+    bundle: Bundle
+    states: States
+    places: Mapping[str, Sequence[str]]
+    moving: Mapping[str, tuple[str, str]]
+    archives: Images
+    can_build: Callable[[str, Iterable[Build]], bool]
+    pull: bool
+    now: float
+
+    def plan_images(self) -> ImagePlan:
+        """Raises `Refused`, and `ComposeError` for a build whose files are missing."""
+        self._plan = ImagePlan({host: self._list_orphans_tags(host) for host in self.states})
+        self._rounds: dict[int, _Round] = {}
+        self._renewed: dict[Key, int] = {}
+        """The round in which an image is pulled or built."""
+        needs = list(list_needs(self.bundle, self.states, self.places))
+        self._builders = self._choose_builders([need for need in needs if need.image in self.bundle.builds])
+        by_image = group_by_key(((need.image, need.machine), need) for need in self._add_bases(needs))
+        order = list(self.bundle.builds)
+        for key in sorted(by_image, key=lambda key: order.index(key[0]) if key[0] in order else -1):
+            self._plan_image(key, by_image[key])
+        for _, current in sorted(self._rounds.items()):
+            builds = (
+                self._make_build_step(host, list(found.values())) for host, found in current.builds.items()
+            )
+            self._plan.stages += (
+                Stage("images", (*current.fetches, *builds)),
+                Stage("image copies", tuple(current.copies.values())),
+            )
+        return self._plan
+
+    def _list_orphans_tags(self, host: str) -> dict[str, list[str]]:
+        """Return the second tags of the services that this run does not plan for on a host."""
+        state = self.states[host]
+        return {
+            name: entry
+            for name, entry in state.record["kept_images"].items()
+            if host not in self.places.get(name, ()) and state.get_image(entry[1]).id
+        }
+
+    def _choose_builders(self, needs: Sequence[Need]) -> dict[str, str]:
+        """Return a host for each architecture, preferably the one that has built before, and has the
+        cache."""
+        hosts = group_by_key((need.machine, host) for need in needs for host in need.hosts)
+        builds = self.bundle.builds.values()
+        return {
+            machine: max(
+                found, key=lambda h: (self.can_build(h, builds), bool(self.states[h].record["bases"]))
+            )
+            for machine, found in hosts.items()
+        }
+
+    def _add_bases(self, needs: list[Need]) -> list[Need]:
+        """Add that the builders need those of the project's images on which others are built."""
+        builds, added = self.bundle.builds, list[Need]()
+        for image in reversed(list(builds)):
+            for machine in {need.machine for need in (*needs, *added) if need.image == image}:
+                bases = (base for base in builds[image].bases if base in builds)
+                hosts = (self._builders[machine],)
+                added += [Need(builds[b].service, b, machine, hosts, builds[b].policy) for b in bases]
+        return needs + added
+
+    def _plan_image(self, key: Key, needs: Sequence[Need]) -> None:
+        build = self.bundle.builds.get(key[0])
+        if build:
+            needs = [need._replace(policy=build.policy) for need in needs]
+        due = [need for need in needs if need.is_due(self.states, self.now, pull=self.pull)]
+        hosts = list(dict.fromkeys(host for need in needs for host in need.hosts))
+        if build and not (build.policy.prefers_pull and (due or not self._list_built(key))):
+            self._plan_build(key, build, hosts)
+            return
+        sources = {need: find_source(self.states, need, needs, self.moving) for need in needs}
+        following = [need for need in needs if not sources[need] or (due and self._follows_tag(need, due))]
+        if "@" in key[0]:
+            # Such a name means the same everywhere, and only a registry can give it to an image.
+            for host in (host for host in hosts if not self.states[host].get_image(key[0]).id):
+                self._plan_fetch(key, needs, [host])
+            return
+        if following:
+            self._plan_fetch(key, following, list(dict.fromkeys(h for need in following for h in need.hosts)))
+        for need, source in sources.items():
+            if source and need not in following:
+                self._plan_same_image(need, source)
+
+    def _follows_tag(self, need: Need, due: Sequence[Need]) -> bool:
+        """Return whether a service takes the image that is pulled now, or keeps the one that it has."""
+        if need.runs and need.service in self.moving:
+            return False
+        return need in due or not all(find_kept_tag(self.states[host], need) for host in need.hosts)
+
+    def _plan_fetch(self, key: Key, needs: Sequence[Need], hosts: Sequence[str]) -> None:
+        (image, machine), build = key, self.bundle.builds.get(key[0])
+        current = self._begin_round(key, self._find_round(key, build) if build else 0)
+        why = (
+            "there may be a newer one"
+            if needs[0].find_image(self.states, hosts[0]).id
+            else "the host lacks it"
+        )
+        self._note_changes(image, hosts)
+        if archive := self.archives.find_archive(image):
+            current.fetches += (UploadServiceImage(host, why, image, archive) for host in hosts)
+            return
+        if machine and not any(need.policy.may_pull for need in needs):
+            raise Refused(
+                f"no host has the image {image} of {needs[0].service}, and it may not be pulled",
+                hint="leave --no-build out"
+                if self.bundle.services[needs[0].service].has_build
+                else "load it on one of the hosts, or change the `pull_policy`",
+            )
+        source, otherwise, may_keep = self._builders[machine] if build else hosts[0], None, False
+        if build:
+            is_outdated = source in self._list_built(key) and source not in self._list_built(
+                key, build.digest
+            )
+            may_keep = bool(self.states[source].get_image(image).id) and not is_outdated
+            otherwise = None if may_keep or build.error else self._make_build_step(source, [build])
+        platform = next(filter(None, (need.platform for need in needs)), "")
+        current.fetches.append(
+            PullServiceImage(source, why, self.bundle.remote, image, platform, otherwise, may_keep)
+        )
+        for host in (host for host in hosts if host != source):
+            current.copies[host, image] = CopyImage(
+                host, "all hosts run the same", self.bundle.remote, source, image, image, True
+            )
+
+    def _plan_same_image(self, need: Need, source: Source) -> None:
+        """Give a need's hosts the image of the source, under the image's own name where that is free."""
+        has_data = any(need.service in storage.writers for storage in self.bundle.storage.values())
+        for host in need.hosts:
+            state, plain = self.states[host], need.find_image(self.states, host)
+            tagged = find_tagged_image(self.states, host, need)
+            tag = find_kept_tag(state, need) or need.image
+            is_moved = (host, tag) in self._plan.changed and (need.image, need.machine) in self._renewed
+            has_own = need.service not in self.moving and has_data and state.list_containers(need.service)
+            if (
+                tagged.id
+                and not is_moved
+                and (has_own or not need.runs)
+                and tagged.content != source.image.content
+            ):
+                self._plan.notes.append(
+                    f"{need.service} has another {need.image} on {host} than on {source.host}: --pull gives "
+                    "all hosts the same"
+                )
+            elif is_moved or tagged.content != source.image.content:
+                is_free = (
+                    plain.content in ("", source.image.content)
+                    and (host, need.image) not in self._plan.changed
+                )
+                tag = need.image if is_free or not need.runs else self._make_second_tag(need, source)
+                self._plan_copy(need, source, host, tag)
+            if tag != need.image:
+                self._plan.tags[host][need.service] = [need.image, tag]
+
+    def _make_second_tag(self, need: Need, source: Source) -> str:
+        self._plan.notes.append(
+            f"{need.service} keeps the {need.image} that it has on {source.host}, until you say --pull"
+        )
+        return f"{self.bundle.name}-{need.service}:kept-{source.image.content[-12:]}".lower()
+
+    def _plan_copy(self, need: Need, source: Source, host: str, tag: str) -> None:
+        if self.states[host].get_image(tag).content != source.image.content:
+            may_pull = need.policy.may_pull and not self.archives.find_archive(need.image)
+            why = f"{need.service} has it there"
+            step = CopyImage(host, why, self.bundle.remote, source.host, source.image.id, tag, may_pull)
+            # This comes first: a pull could make the source's store drop the image.
+            self._rounds.setdefault(-1, _Round()).copies.setdefault((host, tag), step)
+            self._plan.changed.add((host, tag))
+
+    def _list_built(self, key: Key, digest: str = "") -> list[str]:
+        """Return the hosts on which a name means our build, of any sources or of those with this digest."""
+        image, machine = key
+        return [
+            host
+            for host, state in self.states.items()
+            if state.machine == machine
+            and (built := state.record["built"].get(image))
+            and built == [digest or built[0], state.get_image(image).id]
+        ]
+
+    def _plan_build(self, key: Key, build: Build, hosts: Sequence[str]) -> None:
+        (image, machine), current = key, self._list_built(key, build.digest)
+        builder, number = self._builders[machine], self._find_round(key, build)
+        if is_built := bool(
+            not current or self.pull or build.is_volatile or self._has_new_base(builder, build)
+        ):
+            if build.error:
+                raise build.error
+            self._begin_round(key, number).builds.setdefault(builder, {})[build.service] = build
+            self._note_changes(image, [builder])
+        source = builder if is_built or builder in current else current[0]
+        content = self.states[source].get_image(image).content
+        for host in (host for host in hosts if host != source):
+            if is_built or host not in current or self.states[host].get_image(image).content != content:
+                self._note_changes(image, [host])
+                self._rounds.setdefault(number if is_built else -1, _Round()).copies[host, image] = CopyImage(
+                    host,
+                    "all hosts run the same build",
+                    self.bundle.remote,
+                    source,
+                    image,
+                    image,
+                    False,
+                    build.digest,
+                )
+
+    def _has_new_base(self, builder: str, build: Build) -> bool:
+        state = self.states[builder]
+        used = state.record["bases"].get(build.images[0], {})
+        return any(
+            ((base, state.machine) in self._renewed and (builder, base) in self._plan.changed)
+            or (base in used and state.get_image(base).content not in ("", used[base]))
+            for base in build.bases
+        )
+
+    def _find_round(self, key: Key, build: Build) -> int:
+        """Return the first round in which a build has its bases."""
+        return max((self._renewed.get((base, key[1]), -1) + 1 for base in build.bases), default=0)
+
+    def _begin_round(self, key: Key, number: int) -> _Round:
+        self._renewed[key] = number
+        return self._rounds.setdefault(number, _Round())
+
+    def _note_changes(self, image: str, hosts: Iterable[str]) -> None:
+        for host in hosts:
+            self._plan.changed.add((host, image))
+            state = self.states[host]
+            if state.get_image(image).id and host not in self._list_built((image, state.machine)):
+                self._plan.moved_tags.setdefault(image, []).append(host)
+
+    def _make_build_step(self, host: str, builds: Sequence[Build]) -> BuildImages:
+        self._plan.builds.setdefault(host, []).extend(builds)
+        why = "its base may be newer" if self.pull else "its sources may have changed"
+        shipment = pack_builds(self.bundle, list(self._add_contexts(builds)))
+        return BuildImages(host, why, self.bundle.remote, builds, self.pull, shipment)
+
+    def _add_contexts(self, builds: Iterable[Build]) -> Iterator[Build]:
+        """Yield builds with those that Compose repeats for them, because they are their contexts."""
+        for build in builds:
+            yield build
+            yield from self._add_contexts(self.bundle.builds[image] for image in build.contexts)

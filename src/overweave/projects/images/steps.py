@@ -1,0 +1,110 @@
+"""The steps that pull, build and copy images."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import field
+
+from overweave.agent.project.frames import ANSWER
+from overweave.core.errors import ConnectionProblem, Interrupted, OverweaveError
+from overweave.core.frozen import frozen
+from overweave.core.printable import to_safe_line
+from overweave.projects.model import Build
+from overweave.projects.shipment import Shipment
+from overweave.projects.steps import ProjectStep, explain_failure
+from overweave.remote.steps.base import no_undo
+from overweave.remote.steps.context import StepContext
+from overweave.remote.steps.engine import ProvideImage
+
+
+@frozen
+class UploadServiceImage(ProvideImage):
+    undo = no_undo("services that have started from the image stay, too")
+
+
+@frozen
+class BuildImages(ProjectStep):
+    builds: Sequence[Build] = field(repr=False)
+    pull: bool
+    shipment: Shipment = field(repr=False)
+
+    def __str__(self) -> str:
+        return f"build {', '.join(build.images[0] for build in self.builds)}"
+
+    def run(self, context: StepContext) -> None:
+        builds = [
+            {"service": b.service, "images": b.images, "digest": b.digest, "bases": b.bases, "pull": pull}
+            for b in self.builds
+            for pull in [self.pull and not b.has_own_base]
+        ]
+        with explain_failure("no service was replaced. Correct the build, and run the same command again"):
+            self._ship(context, "build_images", self.shipment, folder=self.shipment.folder, builds=builds)
+
+
+@frozen
+class PullServiceImage(ProjectStep):
+    """Pull an image. As in Compose, a failure does not stop a service with `build:`: ``otherwise`` builds
+    its image, or the host ``may_keep`` the one that it has."""
+
+    image: str
+    platform: str
+    otherwise: BuildImages | None = None
+    may_keep: bool = False
+
+    def __str__(self) -> str:
+        return f"pull {self.image}{', or else build it' if self.otherwise else ''}"
+
+    def run(self, context: StepContext) -> None:
+        try:
+            with explain_failure(
+                "no service was replaced. Check the name; for a private image, run `docker login` on the host"
+            ):
+                self._call(context, "pull_image", image=self.image, platform=self.platform)
+        except (ConnectionProblem, Interrupted):
+            raise
+        except OverweaveError as e:
+            if not (self.otherwise or self.may_keep):
+                raise
+            outcome = "it is built" if self.otherwise else "the host's own is used"
+            context.progress(
+                self.host, f"warning: {to_safe_line(' '.join(e.message.split()), 300)}; {outcome}"
+            )
+            if self.otherwise:
+                self.otherwise.run(context)
+
+
+@frozen
+class CopyImage(ProjectStep):
+    """Let ``tag`` name what ``image``, a name or an ID, is on the ``source``.
+
+    The host takes it from the registry if it ``may_pull``, and else gets the layers that it lacks.
+    ``digest`` is that of a build's sources.
+    """
+
+    source: str
+    image: str
+    tag: str
+    may_pull: bool
+    digest: str = ""
+
+    def __str__(self) -> str:
+        return f"{'get' if self.may_pull else 'copy'} the image {self.tag} from {self.source}"
+
+    def run(self, context: StepContext) -> None:
+        wanted = self.project.call(context, self.source, "describe_image", image=self.image)
+        target = {"tag": self.tag, "wanted": wanted, "digest": self.digest}
+        known = self.project.call(context, self.host, "find_image", may_pull=self.may_pull, **target)
+        # A store may have the same layers with another compression, and then needs the whole image.
+        for skipped in () if known is None else dict.fromkeys((known, 0)):
+            with (
+                self.project.open(
+                    context, self.source, "send_image", image=wanted["id"], skipped=skipped
+                ) as out,
+                self.project.open(
+                    context, self.host, "receive_image", is_whole=not skipped, **target
+                ) as into,
+            ):
+                into.send_streams([out.read_chunks()], self.tag)
+                out.expect(ANSWER)
+                if into.expect(ANSWER):
+                    return

@@ -1,0 +1,180 @@
+"""Finds what would keep a service from starting, before anything has changed. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import combinations
+from shlex import quote
+from typing import NamedTuple
+
+from overweave.agent.model.needs import Holder, Ports
+from overweave.core.declared_networks import PREDEFINED_NETWORKS
+from overweave.core.errors import Refused
+from overweave.core.printable import to_safe_line
+from overweave.remote.facts.fleet import FleetFacts
+
+from .data.plan import DataPlan
+from .facts import States
+from .model import Bundle
+
+Places = Mapping[str, Sequence[str]]
+Pair = tuple[str, str]
+"""A host and a service."""
+
+
+class Claim(NamedTuple):
+    """A service needs these ports of a host."""
+
+    host: str
+    service: str
+    ports: Ports
+
+
+def describe_needs(bundle: Bundle) -> dict[str, object]:
+    """Return the question to a host about all that some service needs of it."""
+    services = bundle.services.values()
+    return {
+        "ports": sorted({ports for service in services for ports in service.ports}),
+        "paths": sorted({path for service in services for path in service.host_paths}),
+        "names": sorted({service.container_name for service in services} - {""}),
+        "volumes": sorted({name for service in services for name in service.external_volumes}),
+    }
+
+
+def _describe_ports(ports: Ports, other: Ports) -> str:
+    return f"the port {max(ports.first, other.first)}/{ports.protocol}"
+
+
+def list_claims(bundle: Bundle, places: Places) -> Iterator[Claim]:
+    for name, hosts in places.items():
+        service = bundle.services[name]
+        for ports in service.ports if service.replicas else ():
+            yield from (Claim(host, f"{name} of {bundle.name}", ports) for host in hosts)
+
+
+def find_double_claims(claims: Iterable[Claim]) -> Iterator[Refused]:
+    for one, other in combinations(claims, 2):
+        if one.host == other.host and one.service != other.service and one.ports.overlaps(other.ports):
+            yield Refused(
+                f"{one.service} and {other.service} both publish {_describe_ports(one.ports, other.ports)}",
+                host=one.host,
+                hint="place them on different hosts, or change one of the ports",
+            )
+
+
+class ObstacleFinder:
+    """Checks the services that are ``starting``. The containers of those that are ``leaving`` are removed
+    first, and the ``neighbours`` are the run's other projects, whose ports `find_double_claims` compares."""
+
+    def __init__(
+        self,
+        bundle: Bundle,
+        states: States,
+        starting: Collection[Pair],
+        leaving: Collection[Pair],
+        neighbours: Collection[str],
+    ) -> None:
+        self._bundle, self._states, self._leaving, self._neighbours = bundle, states, leaving, neighbours
+        self._starting = [(host, name) for host, name in starting if bundle.services[name].replicas]
+
+    def list_refusals(self, data: DataPlan) -> Iterator[Refused]:
+        filled = {(move.target, move.key) for move in data.moves}
+        for host, name in self._starting:
+            service, state = self._bundle.services[name], self._states[host]
+            if not state.machine:
+                continue
+            yield from self._check_ports(host, name)
+            holder = state.name_holders.get(service.container_name)
+            if holder and self._stays(host, name, holder):
+                yield Refused(
+                    f"service {name} can't get the name {service.container_name}: {holder.description} "
+                    f"has it",
+                    host=host,
+                    hint=self._advise(holder, "change the `container_name`"),
+                )
+            for path in (path for path in state.missing_paths if path in service.host_paths):
+                if (host, f"path:{path}") not in filled:
+                    yield Refused(
+                        f"service {name} needs {to_safe_line(path)}, which the host lacks",
+                        host=host,
+                        hint="put it there: of a project's files, `up` copies only those with a "
+                        "relative path",
+                    )
+            for volume in service.external_volumes:
+                if volume in state.missing_volumes and (host, f"volume:{volume}") not in filled:
+                    yield Refused(
+                        f"service {name} needs the external volume {to_safe_line(volume)}, which the "
+                        f"host lacks",
+                        host=host,
+                        hint=f"`docker volume create {quote(volume)}` there makes an empty one",
+                    )
+
+    def list_yielding(self) -> list[Pair]:
+        """Return the services that have to stop early, because another one takes over a port of theirs."""
+        return sorted(
+            {
+                (host, holder.service)
+                for host, name in self._starting
+                for _, _, holder in self._list_holders(host, name)
+                if holder.project == self._bundle.name and holder.service != name
+            }.intersection(self._starting)
+        )
+
+    def _list_holders(self, host: str, name: str) -> Iterator[tuple[Ports, Ports, Holder]]:
+        for wanted in self._bundle.services[name].ports:
+            held = self._states[host].port_holders
+            yield from ((wanted, ports, holder) for ports, holder in held if wanted.overlaps(ports))
+
+    def _stays(self, host: str, name: str, holder: Holder) -> bool:
+        is_own = holder.project == self._bundle.name
+        return not (is_own and (holder.service == name or (host, holder.service) in self._leaving))
+
+    def _check_ports(self, host: str, name: str) -> Iterator[Refused]:
+        service, state = self._bundle.services[name], self._states[host]
+        if service.ports and service.replicas > 1:
+            yield Refused(
+                f"each of the {service.replicas} replicas of {name} would publish "
+                f"{_describe_ports(service.ports[0], service.ports[0])}",
+                host=host,
+                hint="replicas count for each host: take one, and place the service on more hosts",
+            )
+        for address in {ports.address for ports in service.ports}.intersection(state.missing_addresses):
+            yield Refused(
+                f"service {name} publishes a port on {address}, and the host has no such address",
+                host=host,
+                hint="leave the address out, or place the service on the host that has it",
+            )
+        yielding = self.list_yielding()
+        holders = {
+            holder: _describe_ports(wanted, ports)
+            for wanted, ports, holder in self._list_holders(host, name)
+            if self._stays(host, name, holder)
+            and holder.project not in self._neighbours
+            and not (holder.project == self._bundle.name and (host, holder.service) in yielding)
+        }
+        for holder, port in holders.items():
+            yield Refused(
+                f"service {name} can't get {port} here: {to_safe_line(holder.description)} has it",
+                host=host,
+                hint=self._advise(holder, "publish another port"),
+            )
+
+    def _advise(self, holder: Holder, change: str) -> str:
+        is_orphan = holder.project == self._bundle.name and holder.service not in self._bundle.services
+        return "--remove-orphans removes that" if is_orphan else f"{change}, or place the service elsewhere"
+
+
+def find_missing_networks(
+    bundle: Bundle, places: Places, facts: FleetFacts, planned: Collection[str]
+) -> Iterator[Refused]:
+    """Refuse the external networks that some service's host lacks. The run creates the ``planned`` ones."""
+    for name in sorted({*bundle.summary.external} - {*planned, *PREDEFINED_NETWORKS}):
+        found = {host: network for host, own in facts.hosts.items() if (network := own.network(name))}
+        users = [service for service in places if name in bundle.services[service].networks]
+        lacking = sorted({host for service in users for host in places[service]} - found.keys())
+        if lacking and not any(network.spans_hosts for network in found.values()):
+            command = f"overweave apply-networks --external {quote(name)}{' --replace' if found else ''}"
+            yield Refused(
+                f"the external network {name} of {', '.join(users)} is missing on {', '.join(lacking)}",
+                hint=f"`{command}` creates it on all hosts",
+            )
