@@ -18,6 +18,7 @@ nav:
   - start.md
   - Run:
       - up.md
+      - releases.md
       - images.md
       - data.md
       - compose.md

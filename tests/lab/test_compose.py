@@ -140,8 +140,9 @@ def run_tutorial_step(bed, step):
             ran = bed.run(
                 "-c", re.sub("^overweave", str(OVERWEAVE), command), program=Path("/bin/sh"), cwd=bed.folder
             )
-            assert ran.status == ("doctor" in command), ran
-            outputs.append(ran.out)
+            is_refused = any(line.startswith("overweave: ") for line in step.output)
+            assert bool(ran.status) == ("doctor" in command or is_refused), ran
+            outputs.append(ran.out + ran.said * is_refused)
         return re.search(pattern, " ".join(outputs[-1].split()))
 
     with suppress(DeadlineExceeded):

@@ -202,11 +202,11 @@ def test_move_is_refused_for_a_taken_port_and_keeps_the_image(hosts, create_proj
             f"docker run -d --name other -p 5432:80 {clients.IMAGE}",
             "docker rm -f other",
         ),
-        ("a program of the host", "systemd-run -u other python3 -m http.server 5432", "systemctl stop other"),
+        ("the program python3", "systemd-run -u other python3 -m http.server 5432", "systemctl stop other"),
     ):
         books.on(2, f"{start}; until ss -tln | grep -q :5432; do sleep 0.1; done")
         with books.expect_restarts():
-            assert f"port 5432/tcp here: {holder} has it" in books.up(*move).said
+            assert f"port 5432/tcp here: {holder}" in books.up(*move).said
         books.on(2, stop)
     books.up(*move).ok()
     assert not json.loads(books.up("--json").ok().out)["changed"]

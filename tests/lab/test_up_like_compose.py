@@ -8,7 +8,7 @@ import random
 import pytest
 from tests.lab.marks import CURRENT
 from tests.lab.private_registry import Registry
-from tests.lab.projects import OTHER_COMPOSE, create_project_bed
+from tests.lab.projects import BUILDX, OTHER_COMPOSE, create_project_bed
 from tests.lab.twins import Twins
 
 from overweave.projects.local_files import FileScanner
@@ -72,7 +72,6 @@ services:
     **dict.fromkeys(("php/vendor/x/keep", "php/vendor/x/drop", "php/docs/B.md", "staged/a"), "1"),
     "php/link": "->src/Cache",
     "docker/all": COPY_ALL,
-    "docker/remote": "FROM IMAGE\nCOPY --from=far version /app/\n",
     "docker/staged": "FROM IMAGE AS first\nCOPY a /a\nFROM IMAGE AS last\nARG FLAVOUR\nENV F=$FLAVOUR\n"
     "COPY --from=first /a /app/\nFROM IMAGE\nRUN false\n",
     "docker/download": "FROM IMAGE\nADD URL/version /app/\n",
@@ -82,10 +81,11 @@ services:
 def test_images_are_those_that_compose_builds(hosts):
     twins, url = Twins(hosts, "builds"), serve_context(hosts, 1)
     twins.write({name: text.replace("URL", url) for name, text in BUILDS.items()})
-    if not (hosts.is_old or OTHER_COMPOSE):
-        # Without buildx, Compose 2.40 takes a URL only as a further context.
-        remote = f"{{dockerfile: remote, additional_contexts: {{far: '{url}/c.tar'}}, context: docker}}"
-        twins.write({"compose.override.yaml": f"services: {{remote: {{build: {remote}}}}}"})
+    if not (OTHER_COMPOSE and BUILDX):
+        # Compose 2 without buildx can't build from the URL of an archive.
+        twins.write(
+            {"compose.override.yaml": "services: {remote: {build: {context: docker, dockerfile: download}}}"}
+        )
     twins.compare(*twins.place(php=12, worker=2, tagged=2, remote=12))
     twins.write({"php/src/cache/a": "2", "php/A.md": "2"})
     assert twins.compare() == {}
@@ -174,6 +174,7 @@ def test_pull_policy_means_what_it_means_in_compose(hosts, registry):
     registry.publish(2, *names)
     assert twins.compare(compose="up -d").keys() == {"always", "beside", "published"}
     assert f"tags that may move: {registry.name}/" in twins.last.out
+    registry.publish(2, "unpublished")
     twins.run_compose(
         "pull plain missing first; docker pull -q "
         + f"{registry.name}/missing; docker pull -q {registry.name}/first"
@@ -182,6 +183,7 @@ def test_pull_policy_means_what_it_means_in_compose(hosts, registry):
         "plain",
         "missing",
         "first",
+        "unpublished",
     }
 
 
@@ -227,6 +229,9 @@ def test_dependencies_jobs_and_restarts_behave_as_in_compose(hosts):
     twins.write({"compose.yaml": ORDER, ".env": "DB=1\nAPI=1\n"})
     twins.compare(*twins.place(api=2, linked=2, tolerant=2, seed=2))
     assert "service sick of project order is unhealthy" in twins.last.out
+    if hosts.is_old:
+        # It recreates all that depends on a recreated service. `up` does as later versions do, on every host.
+        twins.ignores_events = True
     twins.write({".env": "DB=2\nAPI=1\n"})
     restarted, created = dict.fromkeys(("api", "linked"), "restarted"), ("db", "sidecar", "borrower")
     assert twins.compare() == jobs | restarted | dict.fromkeys(created, "created")

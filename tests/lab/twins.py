@@ -43,6 +43,7 @@ class Twins(Project):
     service."""
 
     seen: dict = field(default_factory=dict)
+    ignores_events: bool = False
 
     @property
     def hosts(self):
@@ -91,6 +92,8 @@ class Twins(Project):
         ours, theirs = self.observe(self.bed.hosts[:-1]), self.observe(self.bed.hosts[-1:])
         for service in recreates:
             theirs[service][0]["event"] = "created"
+        for service in ours.keys() & theirs.keys() if self.ignores_events else ():
+            theirs[service][0]["event"] = ours[service][0]["event"]
         differences = [
             f"{name}: up has {ours.get(name)}, and Compose has {theirs.get(name)}"
             for name in {*ours, *theirs}

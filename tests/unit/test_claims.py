@@ -45,6 +45,9 @@ CLAIMS = {
     "--open-firewall` to `up`": (
         "open_firewall firewall_opens_only_for_fleet_hosts_and_destroy_restores_rules[docker28]"
     ),
+    "starts a healthy new container before it stops the old one": (
+        "releases update_broken_release_and_rollback_lose_no_request[routed-1-2]"
+    ),
     "starts no service without": "up_data backup_is_restored_onto_another_host_as_the_manual_says",
     "shows where the data is": "up_data backup_is_restored_onto_another_host_as_the_manual_says",
     "A failed deployment rolls back": (

@@ -165,7 +165,7 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
             super().parse_tasks()
 
     def _translate_compose_words(self, words: list[str], tasks: set[str], plain: set[str]) -> list[str]:
-        """Let `up`, `ps`, `logs`, `exec`, `data` and `down` take their arguments as Compose does."""
+        """Let the tasks for projects take their arguments as Compose does."""
         index = next((index for index, word in enumerate(words) if word in tasks), None)
         if index is None or words[index] in plain or words[index] not in habits.COMPOSE_FLAGS:
             return words
@@ -182,7 +182,7 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
             translated, command = habits.translate_compose_words(words[index:], takes_value)
         except UsageError as e:
             raise _make_usage_exit(e) from None
-        if words[index] == "exec":
+        if words[index] in habits.COMMAND_TASKS:
             rest = self.argv[self.argv.index("--") :] if "--" in self.argv else []
             self.core.command = shlex.join([*command, *rest] if command else rest[1:])
         return [*words[:index], *translated]

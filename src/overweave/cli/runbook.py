@@ -35,6 +35,8 @@ if TYPE_CHECKING:
     from .commands.networks import apply_networks, networks
     from .commands.overlay import change_network, deploy_overlay, preflight, validate_overlay
     from .commands.projects import data, down, ps
+    from .commands.releases import releases, rollback
+    from .commands.service_control import restart, start, stop
     from .commands.services import prove_services
     from .commands.status import audit, status, wait_for_engines
     from .commands.store import store_backup, store_backups, store_rebuild, store_restore, store_status

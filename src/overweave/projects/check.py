@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Container, Iterator
 from dataclasses import replace
 from shlex import quote
 from typing import TYPE_CHECKING
@@ -27,8 +27,11 @@ if TYPE_CHECKING:
 HAS_RECORDS = query("test", "-d", STATE_FOLDER)
 
 
-def check_placements(session: Session, names: Collection[str] = ()) -> list[Finding]:
-    """Return the findings of these projects, or of all that `up` has started."""
+def check_placements(
+    session: Session, names: Collection[str] = (), ignored: Container[tuple[str, str]] = ()
+) -> list[Finding]:
+    """Return the findings of these projects, or of all that `up` has started. The services of the
+    ``ignored`` pairs of a project and a service need not run."""
     if not names and not any(
         session.each(session.hosts, lambda host: session.hosts[host].ask(HAS_RECORDS)[0].ok).all().values()
     ):
@@ -45,6 +48,8 @@ def check_placements(session: Session, names: Collection[str] = ()) -> list[Find
         placement = find_placement(states)
         for host, state in states.items():
             for check, service, problem in find_misplacements(placement, host, state.containers):
+                if check == NOT_RUNNING and (name, service) in ignored:
+                    continue
                 strays = " ".join(quote(container.name) for container in state.list_containers(service))
                 fix = (
                     f"`docker rm -f {strays}` there, which keeps its volumes"
@@ -53,6 +58,7 @@ def check_placements(session: Session, names: Collection[str] = ()) -> list[Find
                 )
                 findings.append(_make_error(check, name, service, problem, fix, host))
         if placement["serial"]:
+            findings += _find_unfinished(name, states, ignored)
             findings += _warn_of_failures(name, states)
             findings += (_warn_of_images(name, *entry) for entry in find_differing_replicas(states).items())
         expected = {} if placement["is_down"] else placement["services"]
@@ -76,6 +82,19 @@ def check_placements(session: Session, names: Collection[str] = ()) -> list[Find
                     )
                 )
     return findings
+
+
+def _find_unfinished(project: str, states: States, ignored: Container[tuple[str, str]]) -> Iterator[Finding]:
+    history = max((state.record["history"] for state in states.values()), key=lambda found: found["serial"])
+    begun = {*history["unfinished"], *(name for state in states.values() for name in state.record["journal"])}
+    names = sorted(name for name in begun if (project, name) not in ignored)
+    if names and not any(state.record["placement"]["is_down"] for state in states.values()):
+        yield error(
+            "placement.unfinished",
+            to_safe_line(f"an update of {', '.join(names)} in project {project} is half done", 500),
+            matters="the hosts may run different versions",
+            fix=f"`overweave up` finishes it; `overweave rollback -p {quote(project)}` undoes it",
+        )
 
 
 def _warn_of_failures(project: str, states: States) -> Iterator[Finding]:

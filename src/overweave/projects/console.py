@@ -36,18 +36,25 @@ def stream_logs(
 
 
 def run_in_container(
-    session: Session, host: str, words: Sequence[str], variables: Mapping[str, str], *, terminal: bool
+    session: Session,
+    host: str,
+    project: str,
+    words: Sequence[str],
+    variables: Mapping[str, str],
+    *,
+    terminal: bool,
 ) -> int:
-    """Run `docker exec` with this program's input and output, and return its exit code."""
+    """Run `docker exec` or `docker compose run` with this program's input and output, and return its exit
+    code."""
     size = os.get_terminal_size() if terminal else None
     with (
-        RemoteProject("").open(
+        RemoteProject(project).open(
             session,
             host,
             "attach_docker",
-            words=("exec", "-it" if terminal else "-i", *words),
+            words=words,
             size=size,
-            variables="".join(f"{name}={value}\n" for name, value in variables.items()),
+            variables=variables,
         ) as request,
         _hand_over_terminal(request) if terminal else contextlib.nullcontext(),
     ):

@@ -71,6 +71,8 @@ class HostState:
 
     - ``images``: by name, and those of the containers also by ID.
     - ``inputs``: each service's present `Started.inputs`.
+    - ``listening``: the services that take TCP connections.
+    - ``definitions``: the host's files as Compose resolves them, if the run has unselected services.
     - ``named_images``: the name by which each service's containers got their image.
     - ``conflicts``: the service, source and target of each writable mount that an adoption would lose.
     - ``has_new_facts``: ``record`` has more than the host has saved.
@@ -83,6 +85,8 @@ class HostState:
     data: Mapping[str, DataState] = field(default_factory=dict)
     images: Mapping[str, HostImage] = field(default_factory=dict)
     inputs: Mapping[str, str] = field(default_factory=dict)
+    listening: Sequence[str] = ()
+    definitions: Mapping[str, Any] = field(default_factory=dict, repr=False)
     named_images: Mapping[str, str] = field(default_factory=dict)
     conflicts: Iterable[tuple[str, str, str]] = ()
     machine: str = ""

@@ -7,9 +7,10 @@ import hashlib
 import os
 import stat
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
 from pathlib import Path
+from typing import NamedTuple
 
 from overweave.agent.model.shipping import (
     FOLDER,
@@ -58,6 +59,13 @@ Tree = dict[str, LocalFile]
 """Files by their path below some top, which is ".", itself."""
 
 
+class SavedFiles(NamedTuple):
+    """Files that hosts have saved. They lie below ``root``, and had these modes, owners and groups."""
+
+    root: Path
+    attributes: Mapping[Path, tuple[int, int, int]]
+
+
 class LocalDatabase(Exception):
     """A folder holds the data of a database on this machine."""
 
@@ -77,7 +85,8 @@ class FileScanner:
     they lead to, because Compose needs a path behind them.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, saved: SavedFiles | None = None) -> None:
+        self._saved = saved
         self.skipped: set[Path] = set()
         self.followed: set[Path] = set()
         self._files: dict[Path, LocalFile] = {}
@@ -159,6 +168,12 @@ class FileScanner:
         path = path.resolve() if path in self.followed else path
         if path in self._files:
             return self._files[path]
+        if self._saved and not path.parent.resolve().joinpath(path.name).is_relative_to(self._saved.root):
+            # Otherwise, a host could make this machine send it any file.
+            raise ComposeError(
+                f"the saved release names {path}, which is outside it",
+                hint="check out the release, and run `overweave up`",
+            )
         info = path.lstat()
         self._bytes += info.st_size
         if (is_large := self._bytes > MAX_BYTES) or len(self._files) >= MAX_FILES:
@@ -174,7 +189,10 @@ class FileScanner:
         signature = {stat.S_IFDIR: FOLDER, stat.S_IFREG: UNREAD}.get(stat.S_IFMT(info.st_mode), "")
         if stat.S_ISLNK(info.st_mode):
             signature = LINK + os.readlink(path)
-        self._files[path] = LocalFile(path, signature, info.st_mode & 0o1777, info.st_uid, info.st_gid)
+        attributes = info.st_mode & 0o1777, info.st_uid, info.st_gid
+        if self._saved:
+            attributes = self._saved.attributes.get(path, (0o755, 0, 0))
+        self._files[path] = LocalFile(path, signature, *attributes)
         return self._files[path]
 
 

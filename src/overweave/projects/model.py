@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from graphlib import TopologicalSorter
@@ -85,6 +85,23 @@ class Build:
     has_own_base: bool = False
 
 
+@frozen
+class UpdateConfig:
+    """A service's `update_config`, and what else its definition says about two copies of it.
+
+    ``has_health_check`` is None if its image decides. ``obstacle`` is what forbids a second copy, or "".
+    """
+
+    order: str
+    parallelism: int
+    delay: float
+    failure_action: str
+    has_health_check: bool | None
+    has_stop_hooks: bool
+    has_devices: bool
+    obstacle: str
+
+
 @dataclass(frozen=True, repr=False)
 class Service:
     """An active service. All paths are relative to the project, unless they are a host's own.
@@ -126,6 +143,7 @@ class Service:
     external_volumes: tuple[str, ...]
     calls_host: bool
     numbers: frozenset[str]
+    update: UpdateConfig
 
     @property
     def input_arguments(self) -> dict[str, object]:
@@ -168,6 +186,11 @@ class Bundle:
 
     - ``files``: the Compose files in their order; ``documents`` also has those that they include.
     - ``folder``: the parts of the project's path on this machine.
+    - ``depth``: how many folders above the project's its paths go.
+    - ``inactive``: all other services of the files. The ``unselected`` ones among them are left as they are.
+    - ``needs``: all entries of `depends_on`, also those of unselected services.
+    - ``owners``: the services whose namespaces or volumes others have.
+    - ``resources``: the keys of each section such as `volumes:`.
     - ``builds``: by each name of their images, with the bases first.
     - ``storage``: by the keys of `ProjectRecord.data`.
     - ``fleet_socket``: the services that get it; None if the hosts' record decides.
@@ -183,6 +206,11 @@ class Bundle:
     variables: ProjectVariables
     services: Mapping[str, Service]
     inactive: list[str]
+    unselected: list[str]
+    depth: int
+    needs: list[tuple[str, Dependency]]
+    owners: frozenset[str]
+    resources: Mapping[str, Collection[str]]
     builds: Mapping[str, Build]
     storage: Mapping[str, Storage]
     notes: list[str]
@@ -193,10 +221,16 @@ class Bundle:
     def name(self) -> str:
         return self.summary.name
 
+    @property
+    def path(self) -> str:
+        return f"/{'/'.join(self.folder)}"
+
     @cached_property
     def waves(self) -> list[list[str]]:
         """The services in groups, each of which depends only on earlier ones."""
-        sorter = TopologicalSorter({name: service.dependencies for name, service in self.services.items()})
+        sorter = TopologicalSorter(
+            {name: s.dependencies.keys() & self.services.keys() for name, s in self.services.items()}
+        )
         sorter.prepare()
         waves = []
         while ready := sorted(sorter.get_ready()):
@@ -213,8 +247,7 @@ class Bundle:
 
     def find_optional(self) -> set[str]:
         """Return the services on which others depend, all with ``required: false``."""
-        needs = [entry for service in self.services.values() for entry in service.dependencies.items()]
-        return {name for name, _ in needs} - {name for name, needed in needs if needed.required}
+        return {name for name, _ in self.needs} - {name for name, needed in self.needs if needed.required}
 
     def digest_variables(self, name: str) -> dict[str, str]:
         """Return a digest of each variable that a service gets, or that the files use outside any
@@ -228,9 +261,4 @@ class Bundle:
 
     def find_awaited(self, *conditions: str) -> set[str]:
         """Return the services on which others depend with one of these conditions."""
-        return {
-            name
-            for service in self.services.values()
-            for name, needed in service.dependencies.items()
-            if needed.condition in conditions
-        }
+        return {name for name, needed in self.needs if needed.condition in conditions}

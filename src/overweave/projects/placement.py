@@ -30,7 +30,11 @@ def find_service(option: str, word: str, bundles: Sequence[Bundle]) -> tuple[str
     project, _, service = word.rpartition("/")
     owners = [b.name for b in bundles if service in b.services and project in ("", b.name)]
     if len(owners) != 1:
-        known = [f"{b.name}/{name}" if bundles[1:] else name for b in bundles for name in b.services]
+        known = [
+            f"{b.name}/{name}" if bundles[1:] else name
+            for b in bundles
+            for name in (*b.services, *b.unselected)
+        ]
         problem = "several projects have" if owners else "there is no active service"
         raise UsageError(f"{option}: {problem} {word!r}", hint=f"take one of {join_first_items(known, 30)}")
     return owners[0], service
@@ -101,6 +105,8 @@ def place_services(bundle: Bundle, states: States, wishes: Wishes, choices: Choi
         if why := next((why for why, hosts in reasons.items() if hosts), ""):
             places[name] = Place(tuple(host for host in states if host in reasons[why]), why)
     for group in bundle.summary.groups:
+        for name in (name for name in group.services if name in bundle.unselected and name in recorded):
+            places[name] = Place(tuple(host for host in states if host in recorded[name]), "")
         placed = sorted(
             (name for name in group.services if name in places), key=lambda name: name not in wishes
         )

@@ -74,9 +74,13 @@ def foresee_containers(bundle: Bundle, places: Mapping[str, Sequence[str]]) -> l
 
 def check_planned_proxies(facts: FleetFacts, planned: Sequence[Located]) -> list[Finding]:
     """Return the warnings that will apply once the planned containers have replaced those of their
-    projects."""
-    projects = {container.labels[PROJECT_LABEL] for _, container in planned}
-    others = [(host, c) for host, c in list_running(facts) if c.labels.get(PROJECT_LABEL) not in projects]
+    services."""
+    replaced = {(c.labels[PROJECT_LABEL], c.labels[SERVICE_LABEL]) for _, c in planned}
+    running = (
+        (host, c, (c.labels.get(PROJECT_LABEL), c.labels.get(SERVICE_LABEL)))
+        for host, c in list_running(facts)
+    )
+    others = [(host, container) for host, container, service in running if service not in replaced]
     return [
         replace(finding, severity=Severity.WARNING) for finding in find_proxy_problems([*others, *planned])
     ]

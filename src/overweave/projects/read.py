@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -15,9 +15,10 @@ from overweave.agent.model.shipping import (
     WRITABLE,
 )
 from overweave.core.compose import ComposeSource
+from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.inventory.compose.normalize import index_settings, is_true, require_list, resolve_path
-from overweave.inventory.compose.placement import find_dependencies
+from overweave.inventory.compose.placement import find_dependencies, list_owners
 from overweave.inventory.compose.ports import list_fixed_ports
 from overweave.inventory.compose.read import find_project_files, resolve_whole_project, summarize_project
 from overweave.inventory.compose.storage import (
@@ -40,9 +41,11 @@ from overweave.remote.facts.docker.engine import DATA_FOLDERS
 
 from .builds import Attachments, BuildReader, select_built_services
 from .images.names import IMAGE_NAME, ImageNames, read_pull_policy
-from .local_files import FileScanner, LocalDatabase, Tree, list_signatures, make_unreadable_error
+from .local_files import FileScanner, LocalDatabase, SavedFiles, Tree, list_signatures, make_unreadable_error
 from .model import RENAMED, Bundle, Mount, Service, Storage
 from .remote import RemoteProject
+from .selection import add_dependencies, find_named
+from .strategy import read_update_config
 from .variables import ProjectVariables, pick_secrets
 
 ATTACHMENTS = ("secrets", "configs")
@@ -52,11 +55,28 @@ OWN_NUMBERS = ("ports", "expose", "healthcheck", "labels", "image", "user")
 """The keys whose numbers name no other service's port."""
 
 
-def read_bundle(source: ComposeSource, hosts: Sequence[str], builds: bool | None = None) -> Bundle:
-    """Read a project for these hosts. ``builds`` is True with --build, and False with --no-build. Raises
-    `ComposeError`."""
+@frozen
+class Reading:
+    """How a project is read.
+
+    - ``builds``: True with --build, and False with --no-build.
+    - ``services``: the words that name the services of the run; none for all.
+    - ``saved``: the project is a release that the hosts have kept, so the shell has no say in it.
+    """
+
+    builds: bool | None = None
+    services: Collection[str] = ()
+    adds_dependencies: bool = True
+    saved: SavedFiles | None = None
+
+
+WHOLE = Reading()
+
+
+def read_bundle(source: ComposeSource, hosts: Sequence[str], reading: Reading = WHOLE) -> Bundle:
+    """Read a project for these hosts. Raises `ComposeError`."""
     try:
-        return _BundleReader(source, hosts, builds).read_bundle()
+        return _BundleReader(source, hosts, reading).read_bundle()
     except OSError as e:
         raise make_unreadable_error(e) from e
     except ComposeError as e:
@@ -66,16 +86,35 @@ def read_bundle(source: ComposeSource, hosts: Sequence[str], builds: bool | None
 
 
 class _BundleReader:
-    def __init__(self, source: ComposeSource, hosts: Sequence[str], builds: bool | None) -> None:
-        self._found, self._builds = find_project_files(source), builds
+    def __init__(self, source: ComposeSource, hosts: Sequence[str], reading: Reading) -> None:
+        shell = {} if reading.saved else os.environ
+        self._found, self._builds = find_project_files(source, shell), reading.builds
         self._folder = Path(os.path.abspath(self._found.files[0].parent))
-        self._variables = ProjectVariables(self._found.env_files, self._folder)
+        self._variables = ProjectVariables(self._found.env_files, self._folder, shell)
         self._model, self._loader = resolve_whole_project(self._found, source.project, self._variables.values)
+        named = find_named(self._model, reading.services)
+        if dormant := [
+            self._model["inactive"][name] for name in sorted(named - self._model["services"].keys())
+        ]:
+            # As in Compose, the name of a service turns its profile on.
+            profiles = [*self._found.profiles, *(str(body["profiles"][0]) for body in dormant)]
+            self._found = self._found._replace(profiles=profiles)
+            self._model, self._loader = resolve_whole_project(
+                self._found, source.project, self._variables.values
+            )
         self._resolve_inner_links()
         self._summary = summarize_project(self._model, self._found, self._loader, hosts)
+        self._active: dict[str, Any] = self._model["services"]
+        self._depth = self._measure_depth()
+        if reading.services:
+            selected = add_dependencies(self._model, named) if reading.adds_dependencies else named
+            self._model["services"] = {name: body for name, body in self._active.items() if name in selected}
+            self._model["inactive"] |= {
+                name: body for name, body in self._active.items() if name not in selected
+            }
         self._notes = list(self._summary.notes)
         self._secrets: set[str] = set()
-        self._scanner, self._names = FileScanner(), ImageNames(self._model)
+        self._scanner, self._names = FileScanner(reading.saved), ImageNames(self._model)
         self._trees: dict[Path, tuple[str, Tree]] = {}
 
     def read_bundle(self) -> Bundle:
@@ -110,6 +149,16 @@ class _BundleReader:
             variables=variables,
             services=services,
             inactive=list(self._model["inactive"]),
+            unselected=[name for name in self._active if name not in services],
+            depth=self._depth,
+            needs=[
+                (str(other), needed)
+                for body in self._active.values()
+                for other, needed in find_dependencies(body).items()
+                if other in self._active
+            ],
+            owners=frozenset(owner for body in self._active.values() for owner in list_owners(body)),
+            resources={section: [*self._model[section]] for section in ("networks", "volumes", *ATTACHMENTS)},
             builds=builds,
             storage=self._find_storage(),
             notes=self._notes,
@@ -126,13 +175,25 @@ class _BundleReader:
                 real = os.path.relpath(os.path.realpath(mount["source"]), os.path.realpath(self._folder))
                 mount.update(source=Path(os.path.normpath(self._folder / real)), is_resolved=True)
 
+    def _measure_depth(self) -> int:
+        paths = (*self._list_needed_paths({}), *(mount["source"] for _, mount in self._list_mounts()))
+        return max(self._relate(path).split("/").count("..") for path in paths if isinstance(path, Path))
+
     def _list_needed_paths(self, built: Mapping[str, Any]) -> Iterator[Path]:
         """Yield the local paths that Compose opens, apart from mounts."""
         paths: list[object] = [*self._loader.documents, *self._loader.env_files]
-        paths += (entry.get("file") for section in ATTACHMENTS for entry in self._model[section].values())
         paths += (find_device(self._model, mount) for _, mount in self._list_mounts())
         for body in self._model["services"].values():
-            paths += (*(body.get("env_file") or ()), *(body.get("label_file") or ()))
+            paths += (
+                *(body.get("env_file") or ()),
+                *(body.get("label_file") or ()),
+                *self._list_profiles(body),
+            )
+            paths += (
+                self._model[kind].get(key, {}).get("file")
+                for kind in ATTACHMENTS
+                for key in body.get(kind) or ()
+            )
         for build in (body["build"] for body in built.values()):
             paths += (build.get("context"), *(build.get("additional_contexts") or {}).values())
         return (path for path in paths if isinstance(path, Path) and path.exists())
@@ -210,15 +271,11 @@ class _BundleReader:
             for path, entry in env_files.items()
             if isinstance(path, Path) and (path.exists() or is_true(entry.get("required", True)))
         ]
-        profiles = (
-            re.fullmatch(r"seccomp[:=]([^./]*[./].*)", str(option))
-            for option in body.get("security_opt") or ()
-        )
         inputs = self._scan_files(
             [
                 *present,
                 *(body.get("label_file") or ()),
-                *(resolve_path(match[1], self._folder) for match in profiles if match),
+                *self._list_profiles(body),
             ]
         )
         attached, content, variables = self._read_attachments(body)
@@ -243,7 +300,7 @@ class _BundleReader:
             dependencies={
                 str(other): needed
                 for other, needed in find_dependencies(body).items()
-                if other in self._model["services"]
+                if other in self._active
             },
             links=list(map(str, body.get("links") or ())),
             mounts=mounts,
@@ -280,8 +337,16 @@ class _BundleReader:
                 mount.key[7:] for mount in mounts.values() if is_external_volume(self._model, mount.written)
             ),
             calls_host=body.get("network_mode") == "host" or bool(HOST_NAMES.search(text)),
+            update=read_update_config(name, body),
             numbers=frozenset(re.findall(r"(?<![\w.])\d{2,5}(?![\w.])", text)),
         )
+
+    def _list_profiles(self, body: Mapping[str, Any]) -> list[Path | str]:
+        """Return the paths of a service's seccomp profiles."""
+        matches = (
+            re.fullmatch(r"seccomp[:=]([^./]*[./].*)", str(word)) for word in body.get("security_opt") or ()
+        )
+        return [resolve_path(match[1], self._folder) for match in matches if match]
 
     def _list_host_paths(self, body: Mapping[str, Any]) -> Iterator[str]:
         """Yield the paths that are not shipped, and without which a service can't start."""

@@ -25,14 +25,18 @@ def make_placement(
     *,
     now: float,
     removed: Collection[tuple[str, str]],
-    removes_orphans: bool,
+    dropped: Collection[str],
 ) -> Placement:
     """Return the new placement. A service that these files lack stays in it for as long as it is
-    there, unless it is ``removed`` from its host."""
+    there, unless it is ``removed`` from its host, or ``dropped`` from all."""
     last, orphans = find_placement(states), {}
-    for name in () if removes_orphans else last["services"].keys() - hosts.keys():
+    for name in last["services"].keys() - {*hosts, *dropped}:
         present = (host for host in last["services"][name] if (host, name) not in removed)
-        if kept := [host for host in present if _is_still_there(states.get(host), name, last)]:
+        if kept := [
+            host
+            for host in present
+            if name in bundle.unselected or _is_still_there(states.get(host), name, last)
+        ]:
             orphans[name] = kept
     jobs = {name for name, service in bundle.services.items() if not service.replicas}
     stateful = {
@@ -42,7 +46,9 @@ def make_placement(
         serial=last["serial"],
         written=last["written"] or now,
         services={name: sorted(found) for name, found in (*hosts.items(), *sorted(orphans.items()))},
-        jobs=sorted(jobs | bundle.find_awaited(JOB_CONDITION) | (orphans.keys() & last["jobs"])),
+        jobs=sorted(
+            jobs | (bundle.find_awaited(JOB_CONDITION) & hosts.keys()) | (orphans.keys() & last["jobs"])
+        ),
         stateful=sorted(stateful | (orphans.keys() & last["stateful"])),
         fleet_socket=sorted({*(bundle.fleet_socket or ()), *(orphans.keys() & last["fleet_socket"])}),
         is_down=False,

@@ -15,6 +15,7 @@ from overweave.agent.model.placement import (
     is_within,
     locate_mount,
 )
+from overweave.agent.model.releases import make_release_tag
 from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.agent.model.shipping import (
     CONTROL,
@@ -22,7 +23,9 @@ from overweave.agent.model.shipping import (
     READ_ONLY,
 )
 from overweave.core.errors import Refused
+from overweave.core.image_names import normalise_image_name
 
+from .facts import HostState
 from .local_files import LocalFile, Tree
 from .model import ENV_FILE, GUARD_FILE, OVERRIDE_FILE, RENAMED, Build, Bundle, Mount
 
@@ -115,22 +118,20 @@ def contains_path(outer: str, inner: str) -> bool:
 
 def choose_folder(bundle: Bundle) -> str:
     """Return the project's folder for a new host: deep enough for the paths that begin with ``..``."""
-    paths = [*bundle.documents]
-    for service in bundle.services.values():
-        paths += (
-            *service.inputs,
-            *service.attached,
-            *(mount.key[5:] for mount in service.mounts.values() if mount.scope),
-        )
-    depth = max(path.split("/").count("..") for path in paths)
-    return "/".join((ROOT, bundle.name, *bundle.folder[len(bundle.folder) - depth :]))
+    return "/".join((ROOT, bundle.name, *bundle.folder[len(bundle.folder) - bundle.depth :]))
 
 
 def pack_services(
-    bundle: Bundle, names: Collection[str], record: ProjectRecord, anonymous: Mapping[str, str]
+    bundle: Bundle,
+    names: Collection[str],
+    record: ProjectRecord,
+    anonymous: Mapping[str, str],
+    held: Mapping[str, Any] | None = None,
 ) -> Shipment:
     """Return the files of a host that runs these services. ``anonymous`` has the names of the anonymous
-    volumes that they are to get, by key."""
+    volumes that they are to get, by key. ``held`` has the definitions of the services that stay as they are,
+    as `select_held` returns them."""
+    held = held or {"services": {}}
     shipment, control = Shipment(record["folder"]), dict(bundle.documents)
     variables: set[str] = set()
     for name in names:
@@ -157,7 +158,7 @@ def pack_services(
     changes = {
         name: [
             *_override_service(bundle, name, record, anonymous),
-            *_override_dependencies(bundle, name, names),
+            *_override_dependencies(bundle, name, [*names, *held["services"]]),
         ]
         for name in names
     }
@@ -169,7 +170,16 @@ def pack_services(
             volumes[mount.written["source"]] = {
                 "driver_opts": {"device": locate_mount(record, mount.key[5:])}
             }
-    override = _render_override(bundle, changes) + (f"volumes: {_to_yaml(volumes)}\n" if volumes else "")
+    override = _render_override(bundle, changes, held["services"])
+    for section in bundle.resources:
+        own = volumes if section == "volumes" else {}
+        entries = [f"  {json.dumps(key)}: {_to_yaml(value)}\n" for key, value in own.items()]
+        entries += (
+            _render_resolved(key, value) + "\n"
+            for key, value in held.get(section, {}).items()
+            if key not in own
+        )
+        override += "".join((f"{section}:\n", *entries)) if entries else ""
     for path, text in {
         OVERRIDE_FILE: override,
         GUARD_FILE: GUARD,
@@ -205,7 +215,7 @@ def pack_builds(bundle: Bundle, builds: Iterable[Build]) -> Shipment:
     for path, file in (entry for entry in files if not entry[1].signature.startswith(LINK)):
         shipment.files[shipment.follow_links(shipment.locate(path))] = file
     override = f"{SCRATCH_FOLDER}/{OVERRIDE_FILE}"
-    shipment.files[override] = LocalFile.from_text(_render_override(bundle, changes))
+    shipment.files[override] = LocalFile.from_text(_render_override(bundle, changes, {}))
     shipment.files[f"{SCRATCH_FOLDER}/{ENV_FILE}"] = LocalFile.from_text(
         _render_env_file(bundle, variables, [*bundle.files, override])
     )
@@ -221,15 +231,50 @@ def _render_env_file(bundle: Bundle, variables: Iterable[str], files: list[str])
     return bundle.variables.render_env_file(variables, ours)
 
 
-def _render_override(bundle: Bundle, changes: dict[str, list[str]]) -> str:
-    """Return a Compose file that keeps only the services in ``changes``, and gives them these lines."""
+def _render_override(bundle: Bundle, changes: dict[str, list[str]], held: Mapping[str, Any]) -> str:
+    """Return a Compose file that keeps only the services in ``changes``, and gives them these lines, and the
+    ``held`` ones with these definitions."""
     lines = []
     for name in (*bundle.services, *bundle.inactive):
-        if (own := changes.get(name)) is None:
+        if name in held:
+            lines.append(_render_resolved(name, held[name]))
+        elif (own := changes.get(name)) is None:
             lines.append(f"  {json.dumps(name)}: !reset null")
         else:
             lines += (f"  {json.dumps(name)}:{'' if own else ' {}'}", *(f"    {line}" for line in own))
     return "services:\n" + "".join(f"{line}\n" for line in lines)
+
+
+def _render_resolved(key: str, value: object) -> str:
+    """Return the line for an entry that Compose has resolved, and in which it has doubled each dollar."""
+    return f"  {json.dumps(key)}: !override {json.dumps(value, ensure_ascii=False, sort_keys=True)}"
+
+
+def select_held(
+    bundle: Bundle, state: HostState, local: Collection[str], renewed: Collection[str]
+) -> dict[str, Any]:
+    """Return the present definitions of a host's unselected services, with the resources that the files lack.
+
+    Compose on the host then still describes what runs. ``local`` are its selected services, and ``renewed``
+    the names that get another image.
+    """
+    defined = state.definitions.get("services", {})
+    services = {name: dict(defined[name]) for name in bundle.unselected if name in defined}
+    for name, body in services.items():
+        present = {*local, *services}
+        body.pop("profiles", None)
+        body["depends_on"] = {other: v for other, v in body.get("depends_on", {}).items() if other in present}
+        body["links"] = [link for link in body.get("links", ()) if link.partition(":")[0] in present]
+        contents = [
+            container.image_content for container in state.list_containers(name) if container.image_content
+        ]
+        if contents and normalise_image_name(body.get("image", "")) in map(normalise_image_name, renewed):
+            body |= {"image": make_release_tag(bundle.name, contents[0]), "pull_policy": "never"}
+    resources = {
+        section: {key: value for key, value in state.definitions.get(section, {}).items() if key not in keys}
+        for section, keys in bundle.resources.items()
+    }
+    return {"services": services, **(resources if services else {})}
 
 
 def _override_dependencies(bundle: Bundle, name: str, present: Collection[str]) -> Iterator[str]:

@@ -17,6 +17,8 @@ from .facts import HostState, survey_host
 from .remote import RemoteProject
 from .shipment import Shipment
 
+RETRY_HINT = "nothing after it was touched. Correct the cause, and run the same command again"
+
 
 @frozen
 class ProjectStep(HostStep):
@@ -111,16 +113,21 @@ class StartServices(ServiceStep):
     - ``digests``: each service's settings, content and variables, as in `Started`.
     - ``follows``: for each service, the hosts and services after whose replacement it restarts.
     - ``inputs``: each service's `Service.input_arguments`.
+    - ``forced``: the services that are recreated in any case.
+    - ``rollouts``: the fields of the hosts' `Rollout` for those whose containers are replaced in steps.
     - ``data``: the keys of the data that is this host's from now on; ``named`` as in `DataPlan`.
     """
 
     digests: Mapping[str, tuple[str, str, dict[str, str]]] = field(repr=False)
     follows: Mapping[str, Sequence[tuple[str, str]]]
     inputs: Mapping[str, object]
+    forced: Sequence[str]
+    rollouts: Sequence[Mapping[str, object]]
     data: Sequence[str]
     named: Sequence[str]
     deployed: Deployment = field(repr=False)
     no_deps: bool
+    seconds: float
 
     def __str__(self) -> str:
         return f"{'update' if self.running else 'start'} {', '.join(self.services)}"
@@ -141,16 +148,20 @@ class StartServices(ServiceStep):
             )
             for name, (settings, content, variables) in self.digests.items()
         }
-        self._call(
-            context,
-            "start_services",
-            services=services,
-            inputs=self.inputs,
-            data=self.data,
-            named=self.named,
-            deployed=self.deployed,
-            no_deps=self.no_deps,
-        )
+        with explain_failure(RETRY_HINT):
+            self._call(
+                context,
+                "start_services",
+                services=services,
+                inputs=self.inputs,
+                forced=self.forced,
+                rollouts=self.rollouts,
+                data=self.data,
+                named=self.named,
+                deployed=self.deployed,
+                no_deps=self.no_deps,
+                seconds=self.seconds,
+            )
 
 
 def list_container_ids(states: Mapping[str, HostState], places: Sequence[tuple[str, str]]) -> list[str]:
@@ -161,26 +172,44 @@ def list_container_ids(states: Mapping[str, HostState], places: Sequence[tuple[s
 
 @frozen
 class AwaitServices(ProjectStep):
-    """Wait for services, each in its role. The run goes on after the failure of an ``optional`` one."""
+    """Wait for services, each with the fields of the hosts' `Expectation`."""
 
-    roles: Mapping[str, str]
-    optional: Sequence[str]
+    expectations: Mapping[str, tuple[str, bool, bool]]
     seconds: float
 
     @property
     def services(self) -> list[str]:
-        return list(self.roles)
+        return list(self.expectations)
 
     def __str__(self) -> str:
-        return f"wait for {', '.join(self.roles)}"
+        return f"wait for {', '.join(self.services)}"
 
     def run(self, context: StepContext) -> None:
-        with explain_failure(
-            "nothing after it was touched. Correct or revert the change, and run the same command again"
-        ):
-            self._call(
-                context, "await_services", roles=self.roles, optional=self.optional, seconds=self.seconds
-            )
+        with explain_failure(RETRY_HINT):
+            self._call(context, "await_services", expectations=self.expectations, seconds=self.seconds)
+
+
+@frozen
+class Pause(ProjectStep):
+    seconds: float
+
+    def __str__(self) -> str:
+        return f"wait {self.seconds:g} s"
+
+    def run(self, context: StepContext) -> None:
+        context.clock.pause(self.seconds)
+
+
+@frozen
+class SettleUpdates(ProjectStep):
+    services: Sequence[str]
+    drain: float
+
+    def __str__(self) -> str:
+        return f"remove the surplus containers of {', '.join(self.services)}"
+
+    def run(self, context: StepContext) -> None:
+        self._call(context, "settle_updates", drain=self.drain)
 
 
 @frozen

@@ -7,6 +7,7 @@ import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from overweave.agent.model.placement import make_empty_record
+from overweave.agent.model.releases import make_release_tag
 from overweave.agent.model.shipping import DATABASE, READ_ONLY, WRITABLE, WRITE
 from overweave.core.errors import OverweaveError, Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
@@ -42,9 +43,11 @@ from .data.stranded import Stranded, find_stranded
 from .facts import HostState, States, find_placement, group_by_project, survey_host
 from .model import RENAMED, Bundle
 from .obstacles import describe_needs, find_double_claims, find_missing_networks, list_claims
+from .options import UpOptions
 from .placement import Wishes
-from .plan import FileChanges, ProjectPlan, ProjectPlanner, Surroundings, UpOptions
+from .plan import FileChanges, ProjectPlan, ProjectPlanner, Surroundings
 from .proxies import check_planned_proxies, give_fleet_socket, require_fleet_socket
+from .releases.history import Target
 from .remote import NoPython
 from .shipment import choose_folder
 
@@ -111,7 +114,9 @@ def plan_up(
     engines = [host for host, found in compose.items() if found.has_docker]
     projects, all_states, unheard_of = [], list[HostState](), list[str]()
     for bundle in bundles:
-        states = _gather_states(session, bundle, engines, wishes[bundle.name])
+        states = _gather_states(
+            session, bundle, engines, wishes[bundle.name], options.targets.get(bundle.name)
+        )
         bundle = give_fleet_socket(bundle, find_placement(states)["fleet_socket"])
         if bundle.fleet_socket:
             session.continue_with(require_fleet_socket(session.fleet))
@@ -186,9 +191,11 @@ def _describe_storage(bundle: Bundle) -> dict[str, object]:
 
 
 def _gather_states(
-    session: Session, bundle: Bundle, engines: Sequence[str], wishes: Wishes
+    session: Session, bundle: Bundle, engines: Sequence[str], wishes: Wishes, target: Target | None
 ) -> dict[str, HostState]:
     services, folder = bundle.services, choose_folder(bundle)
+    versions = target.versions.values() if target else ()
+    contents = {content for version in versions for found in version["images"].values() for content in found}
     arguments = {
         "folder": folder,
         "mounts": {
@@ -196,7 +203,8 @@ def _gather_states(
             for name, service in services.items()
         },
         "borrowers": [name for name, service in services.items() if service.borrows_volumes],
-        "images": bundle.list_images(),
+        "images": [*bundle.list_images(), *(make_release_tag(bundle.name, content) for content in contents)],
+        "renders": bool(bundle.unselected),
         "inputs": {name: service.input_arguments for name, service in services.items()},
         "needs": describe_needs(bundle),
         **_describe_storage(bundle),
@@ -239,11 +247,13 @@ def run_up(
     *,
     replace_network: bool,
     describe_stranded: Callable[[Sequence[Stranded]], Iterable[str]],
+    undo: Callable[[OverweaveError, UpPlan], None],
 ) -> tuple[UpPlan, Plan, Matrix | None]:
     """Deploy the networks, and start the projects. Return their plan, all steps, and the networks' proof.
 
     ``confirm`` is called with all steps before the first change, and again whenever more has become known.
-    No service starts if the proof fails. An error ends with the lines of ``describe_stranded``.
+    No service starts if the proof fails. An error ends with the lines of ``describe_stranded``, and ``undo``
+    gets it first.
     """
     planned = make_up_plan()
 
@@ -275,5 +285,6 @@ def run_up(
             apply_plan(session, planned.plan, done)
     except OverweaveError as e:
         e.also += describe_stranded(planned.list_stranded(done))
+        undo(e, planned)
         raise
     return planned, Plan(deployed.plan.stages + planned.plan.stages), deployed.matrix

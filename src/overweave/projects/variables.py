@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
@@ -20,6 +19,7 @@ from overweave.inventory.compose.variables import (
 
 OF_THE_HOST = frozenset({"HOME", "PWD", "COMPOSE_PATH_SEPARATOR", "COMPOSE_ENV_FILES"})
 """Their values on this machine would be wrong there."""
+PLACEHOLDER = "used-on-another-host"
 SECRET_NAME = re.compile(r"PASS|SECRET|TOKEN|KEY|CREDENTIAL|AUTH|SALT|DSN|UR[LI]|PWD?\b", re.IGNORECASE)
 
 
@@ -29,10 +29,10 @@ class ProjectVariables:
     The reader fills in ``common``, which every host needs, and ``mentioned``, which must at least be set.
     """
 
-    def __init__(self, env_files: Sequence[Path], folder: Path) -> None:
-        self._own_folder = f"{RELATIVE_MARK}{folder}"
+    def __init__(self, env_files: Sequence[Path], folder: Path, shell: Mapping[str, str]) -> None:
+        self._shell, self._own_folder = shell, f"{RELATIVE_MARK}{folder}"
         own = {IS_COMPLETE: "", "HOME": "~", "PWD": self._own_folder}
-        self.values = read_variables(env_files, os.environ | own)
+        self.values = read_variables(env_files, {**shell, **own})
         self.common: set[str] = set()
         self.mentioned: set[str] = set()
         matches = (match for path in env_files for match, _ in iter_assignments(path))
@@ -44,7 +44,7 @@ class ProjectVariables:
         """Return the variables together with those that their values are made of."""
         found = set(names)
         for name, text in reversed(self.assignments):
-            found |= find_variable_names(text) if name in found and name not in os.environ else set()
+            found |= find_variable_names(text) if name in found and name not in self._shell else set()
         return found
 
     def get_values(self, names: Iterable[str]) -> dict[str, str]:
@@ -66,14 +66,14 @@ class ProjectVariables:
         of_compose = (name for name, _ in self.assignments if name.startswith("COMPOSE_"))
         needed = self.add_sources({*names, *self.common, *of_compose}) - OF_THE_HOST - ours.keys()
         # Compose also interpolates the services that it then removes, and `${NAME:?}` must pass there.
-        values = dict.fromkeys(self.get_values(sorted(self.mentioned - needed)), "used-on-another-host")
-        values |= {name: os.environ[name] for name in sorted(needed) if name in os.environ} | dict(ours)
-        lines = [f"{name}={_quote_value(value)}" for name, value in values.items()]
+        values = dict.fromkeys(self.get_values(sorted(self.mentioned - needed)), PLACEHOLDER)
+        values |= {name: self._shell[name] for name in sorted(needed) if name in self._shell} | dict(ours)
+        lines = [f"{name}={quote_value(value)}" for name, value in values.items()]
         lines += (text for name, text in self.assignments if name in needed and name not in values)
         return "".join(f"{line}\n" for line in lines)
 
 
-def _quote_value(value: str) -> str:
+def quote_value(value: str) -> str:
     escaped = re.sub(r'[\\"$]', r"\\\g<0>", value).replace("\n", r"\n").replace("\r", r"\r")
     return f'"{escaped}"'
 

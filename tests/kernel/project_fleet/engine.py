@@ -56,7 +56,12 @@ class Container:
         }
 
     def inspect(self):
-        state = {"Status": self.describe()["State"], "ExitCode": 137, "Health": {"Status": "healthy"}}
+        state = {
+            "Status": self.describe()["State"],
+            "ExitCode": 137,
+            "Pid": 0,
+            "Health": {"Status": "healthy"},
+        }
         return {
             "State": state,
             "RestartCount": 0,
@@ -102,7 +107,8 @@ class Engine:
             case ["volumes", name]:
                 return self.volumes.get(name)
             case ["images", "json"]:
-                return [{"Id": key} for key in self.stored]
+                tags = {key: [name for name, own in self.images.items() if own == key] for key in self.stored}
+                return [{"Id": key, "RepoTags": names} for key, names in tags.items()]
             case ["images", name, "json"]:
                 key = self.images.get(name) or (name in self.stored and name)
                 fields = {"Id": key, "RootFS": {"Layers": [key]}, "Config": {}, "Architecture": "amd64"}
@@ -140,6 +146,9 @@ class Engine:
             case ["load", image]:
                 self._loaded.add(image)
                 return f"Loaded image ID: {image}"
+            case ["rmi", *names]:
+                for name in names:
+                    self._loaded.discard(self.images.pop(name, name))
             case ["tag", image, name]:
                 self.images[name] = image
             case _:

@@ -14,7 +14,7 @@ from overweave.projects.facts import HostState, find_placement
 from overweave.projects.local_files import MAX_BYTES
 from overweave.projects.placement import parse_places, place_services
 from overweave.projects.plan import FileChanges, ProjectPlanner, Surroundings, UpOptions
-from overweave.projects.read import read_bundle
+from overweave.projects.read import Reading, read_bundle
 from overweave.projects.shipment import choose_folder, pack_builds, pack_services
 
 FOLDER = "/srv/overweave/myshop"
@@ -28,7 +28,7 @@ volumes: {data: }
 
 
 def read_files(folder, files, builds=None):
-    return read_bundle(write_files(folder, files), ["a"], builds)
+    return read_bundle(write_files(folder, files), ["a"], Reading(builds))
 
 
 @pytest.fixture
@@ -70,7 +70,7 @@ def test_update_begins_on_the_broken_host_and_waits_there(shop):
     plan = ProjectPlanner(shop, states, {"api": ["a", "b"]}, UpOptions(), Surroundings()).plan_project(
         dict.fromkeys(states, FileChanges())
     )
-    assert [f"{step.host}: {step}" for step in plan.changes.steps[3:-1]] == [
+    assert [f"{step.host}: {step}" for step in plan.changes.steps[3:-2]] == [
         "a: start backup, db",
         "a: wait for db",
         "b: start api",

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import select
-import signal
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -18,8 +17,10 @@ from overweave.agent.model.shared_containers import (
     identify_network,
 )
 from overweave.agent.runtime.engine import NOT_RUNNING, EngineClient, EngineError
+from overweave.agent.runtime.serving import Withdrawals, parse_signal
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Callable
 
 EVENTS = ("start", "die", "kill", "health_status", "pause", "unpause", "rename", "connect", "disconnect")
@@ -92,9 +93,9 @@ class EngineFollower:
     def __init__(self, publish: Callable[[dict[str, SharedContainer]], None]) -> None:
         self._publish, self._reader = publish, ContainerReader()
         self._containers: dict[str, SharedContainer] = {}
-        self._details: dict[str, tuple[int, str, float]] = {}
+        self._details: dict[str, tuple[int, int, float]] = {}
         """Each container's process, its stop signal, and the seconds until Docker kills it."""
-        self._stopping: dict[str, float] = {}
+        self._withdrawals = Withdrawals()
         self._is_complete = False
 
     def run(self) -> None:
@@ -117,12 +118,19 @@ class EngineFollower:
             self._is_complete, rest = True, b""
             while True:
                 self._publish_all()
-                if select.select([stream], [], [], 1 if self._stopping else None)[0]:
+                if self._wait_for_event(stream):
                     if not (chunk := stream.recv(1 << 16)):
                         return
                     *lines, rest = (rest + chunk).split(b"\n")
                     for line in (line for line in lines if line.startswith(b"{")):
                         self._apply_event(json.loads(line))
+
+    def _wait_for_event(self, stream: socket.socket) -> bool:
+        """Return True when there is an event, and False when other containers are withdrawn."""
+        while not select.select([stream], [], [], self._withdrawals.poll_seconds)[0]:
+            if self._withdrawals.refresh():
+                return False
+        return True
 
     def _apply_event(self, event: Any) -> None:
         actor, action = event.get("Actor") or {}, event.get("Action")
@@ -133,9 +141,9 @@ class EngineFollower:
         if action == "die":
             self._forget(container_id)
         elif action == "kill" and container_id in self._details:
-            _, stop_signal, seconds = self._details[container_id]
-            if attributes.get("signal") == stop_signal:
-                self._stopping[container_id] = time.monotonic() + seconds
+            pid, stop_signal, seconds = self._details[container_id]
+            number = parse_signal(attributes.get("signal", ""))
+            self._withdrawals.note_signal(container_id, pid, number, stop_signal, seconds)
         elif action == "start" or container_id in self._containers:
             sidecars = [c.id for c in self._containers.values() if c.mode == f"container:{container_id}"]
             for changed in (container_id, *sidecars):
@@ -147,25 +155,25 @@ class EngineFollower:
             self._forget(container_id)
             return
         self._containers[container_id], raw = found
-        name = (raw["Config"].get("StopSignal") or "TERM").upper().replace("SIG", "")
-        number = name if name.isdigit() else str(int(getattr(signal, f"SIG{name}", 0)))
         self._details[container_id] = (
             raw["State"]["Pid"],
-            number,
+            parse_signal(raw["Config"].get("StopSignal") or "TERM"),
             max(raw["Config"].get("StopTimeout") or 0, 10) + 1,
         )
 
     def _forget(self, container_id: str) -> None:
-        for known in (self._containers, self._details, self._stopping):
+        for known in (self._containers, self._details):
             known.pop(container_id, None)
 
     def _publish_all(self) -> None:
-        # A container that outlives its stop signal was sent it for another reason.
-        self._stopping = {key: end for key, end in self._stopping.items() if end > time.monotonic()}
+        self._withdrawals.refresh()
         if self._is_complete:
+            withdrawn = (
+                key for key, (pid, _, _) in self._details.items() if self._withdrawals.includes(key, pid)
+            )
             self._publish(
                 {
                     **self._containers,
-                    **{key: self._containers[key]._replace(is_stopping=True) for key in self._stopping},
+                    **{key: self._containers[key]._replace(is_stopping=True) for key in withdrawn},
                 }
             )

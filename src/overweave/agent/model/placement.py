@@ -6,6 +6,8 @@ import os
 import zlib
 from typing import TYPE_CHECKING, NamedTuple, TypedDict
 
+from .releases import History, make_empty_history
+
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
@@ -118,6 +120,8 @@ class ProjectRecord(TypedDict):
     - ``bases``: by image that was built here, the `HostImage.content` of each base at that time.
     - ``pulled``: by image, the time of the last pull.
     - ``kept_images``: by service, the image in its files, and the tag of the one that it runs instead.
+    - ``own_images``: by ID, the names of the images that `up` has built or copied here.
+    - ``journal``: by service whose containers are being replaced, those that stay if that is cut off.
     - ``deployed``: the last run that has started a service here.
     """
 
@@ -135,6 +139,9 @@ class ProjectRecord(TypedDict):
     bases: dict[str, dict[str, str]]
     pulled: dict[str, float]
     kept_images: dict[str, list[str]]
+    own_images: dict[str, list[str]]
+    journal: dict[str, list[str]]
+    history: History
     deployed: Deployment
 
 
@@ -183,6 +190,9 @@ def make_empty_record() -> ProjectRecord:
         bases={},
         pulled={},
         kept_images={},
+        own_images={},
+        journal={},
+        history=make_empty_history(),
         deployed=Deployment(time=0, who="", folder=""),
     )
 

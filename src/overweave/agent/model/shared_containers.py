@@ -29,7 +29,7 @@ class SharedContainer(NamedTuple):
 
     - ``endpoints``: by `identify_network`. They are those of the namespace's owner, if ``mode`` names one.
     - ``networks``: the same networks as the engine describes them, only if it has the socket mounted.
-    - ``is_stopping``: it has got its stop signal, and should get no new requests.
+    - ``is_stopping``: it has got its stop signal or is hidden by an update, and should get no new requests.
     """
 
     id: str

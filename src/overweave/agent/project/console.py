@@ -1,4 +1,5 @@
-"""Connects `docker exec` or `docker compose logs` to the user's terminal, and ends it when the tool goes."""
+"""Connects `docker exec`, `docker compose run` or `logs` to the user's terminal, and ends it when the tool
+goes."""
 
 from __future__ import annotations
 
@@ -15,21 +16,40 @@ from subprocess import PIPE
 from typing import Any
 
 from .frames import CHUNK_BYTES, DATA, END, ERRORS, RESIZE, read_frame, send_frame
-from .project import HostProject, start_program, stop_program
+from .project import ENVIRONMENT, HostProject, start_program, stop_program
 
 
-def attach_docker(project: HostProject, words: list[str], size: list[int] | None, variables: str = "") -> int:
+def attach_docker(
+    project: HostProject, words: list[str], size: list[int] | None, variables: dict[str, str] | None = None
+) -> int:
     """Run `docker` with these words, and return its exit code. With a ``size``, it gets a terminal.
 
-    ``variables`` are the lines of an env file, which keeps them out of the list of processes.
+    Its first option passes on the ``variables``, in a way that keeps them out of the list of processes.
     """
-    if variables:
-        os.write(file := os.memfd_create("variables"), os.fsencode(variables))
+    is_run, folder = words[:2] == ["compose", "run"], "/"
+    if is_run:
+        # Old versions of Compose take no env file here. Our own variables hold no secret.
+        folder, named = project.compose_folder, (variables or {}).items()
+        words[2:2] = (
+            f"--env={name}={value}" if name in ENVIRONMENT else f"--env={name}" for name, value in named
+        )
+    elif variables:
+        lines = "".join(f"{name}={value}\n" for name, value in variables.items())
+        os.write(file := os.memfd_create("variables"), os.fsencode(lines))
         words.insert(1, f"--env-file=/proc/{os.getpid()}/fd/{file}")
     terminal, inner = os.openpty() if size else (0, PIPE)
     if size:
         _resize_terminal(terminal, size)
-    with start_program("", "docker", *words, stdin=inner, stdout=inner, stderr=inner) as process:
+    with start_program(
+        "",
+        "docker",
+        *words,
+        folder=folder,
+        variables=variables if is_run else None,
+        stdin=inner,
+        stdout=inner,
+        stderr=inner,
+    ) as process:
         if size:
             os.close(inner)
         threading.Thread(target=_pass_input, args=(process, terminal), daemon=True).start()

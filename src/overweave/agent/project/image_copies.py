@@ -106,6 +106,7 @@ def receive_image(project: HostProject, tag: str, wanted: Any, digest: str, is_w
     # The containerd store reports that it can't unpack an image, and exits with 0.
     loaded = "Error unpacking" not in output and re.search(r"Loaded image(?: ID)?: (\S+)", output)
     if loaded and _tag_if_wanted(project, loaded[1], tag, wanted, digest):
+        record_build(project, tag, digest)
         return True
     if is_whole:
         raise Failure(f"{failure}: the copy differs from its source", output)

@@ -77,5 +77,8 @@ def build_images(
 
 
 def record_build(project: HostProject, image: str, digest: str) -> None:
-    project.record["built"][image] = [digest, inspect_image(project, image).id]
+    """Note that an image is ours. ``digest`` is that of its sources; "" for the copy of a pulled one."""
+    project.note_own_image(image_id := inspect_image(project, image).id, image)
+    if digest:
+        project.record["built"][image] = [digest, image_id]
     project.save_record()

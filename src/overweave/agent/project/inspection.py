@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import hashlib
+import json
 import os
 from typing import Any
 
@@ -14,9 +15,13 @@ from overweave.agent.model.shipping import WRITABLE
 
 from .images import inspect_image
 from .places import ANONYMOUS_NAME, inspect_data, list_data_keys, observe_data
-from .ports import describe_holder, find_port_holders, list_missing_addresses
+from .ports import describe_holder, find_port_holders, is_listening, list_missing_addresses
 from .project import ENVIRONMENT, HostProject, get_login_home
 from .state import describe_container, get_label, get_name, list_entries, read_records
+
+
+def read_history(project: HostProject) -> object:
+    return project.record["history"]
 
 
 def survey_projects(project: HostProject) -> object:
@@ -43,6 +48,7 @@ def inspect_project(
     local: dict[str, str],
     inputs: dict[str, Any],
     needs: dict[str, Any],
+    renders: bool,
 ) -> object:
     """Return the fields of the tool's `HostState`.
 
@@ -52,6 +58,7 @@ def inspect_project(
     - ``expected``: the keys whose services the user places here.
     - ``local``: the signatures of the user's mounted files, by their paths in the project.
     - ``inputs``: by service, the arguments of `digest_inputs`; ``needs`` has those of `_inspect_needs`.
+    - ``renders``: the run leaves some services as they are, and needs their present definitions.
     """
     record, entries = project.record, list_entries(project.engine, project.name)
     record["folder"] = record["folder"] or folder
@@ -98,6 +105,12 @@ def inspect_project(
         "conflicts": conflicts,
         "machine": os.uname().machine,
         "has_new_facts": record != before,
+        "listening": [
+            get_label(e, "service")
+            for e in entries
+            if e["State"] == "running" and is_listening(project, e["Id"])
+        ],
+        "definitions": json.loads(project.render_files()) if renders else {},
         "has_files": bool(project.manifest),
         **_inspect_needs(project, **needs),
     }

@@ -9,16 +9,20 @@ import os
 from typing import Any
 
 from .console import attach_docker
+from .control import receive_container_files, send_container_files, start_containers
 from .copies import list_copies, remove_copy
 from .data import leave_data, measure_data, receive_data, renew_place, require_room, seal_data, send_data
 from .files import compare_files, copy_files, delete_unused_files
 from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
 from .image_copies import describe_image, find_image, receive_image, send_image
 from .images import build_images, pull_image
-from .inspection import inspect_project, survey_projects
+from .inspection import inspect_project, read_history, survey_projects
 from .project import HostProject, create_root, lock_records
+from .releases import update_history
+from .replacement import settle_updates
 from .scratch import verify_files
 from .services import remove_services, remove_volumes, start_services, stop_services
+from .snapshots import read_snapshot, save_snapshot, send_saved_files
 from .waiting import await_services
 
 
@@ -35,8 +39,20 @@ UNLOCKED: tuple[Any, ...] = (
     describe_image,
     measure_data,
     list_copies,
+    read_history,
+    read_snapshot,
+    send_saved_files,
+    send_container_files,
+    receive_container_files,
 )
-WAITING: tuple[Any, ...] = (inspect_project, compare_files, require_room, stop_services, remove_services)
+WAITING: tuple[Any, ...] = (
+    inspect_project,
+    compare_files,
+    require_room,
+    stop_services,
+    start_containers,
+    remove_services,
+)
 """These wait for an earlier run, but don't need the folder of the projects."""
 WRITING: tuple[Any, ...] = (
     update_record,
@@ -55,6 +71,9 @@ WRITING: tuple[Any, ...] = (
     start_services,
     await_services,
     remove_volumes,
+    settle_updates,
+    save_snapshot,
+    update_history,
 )
 
 

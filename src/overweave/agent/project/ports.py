@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.needs import ANY_ADDRESS, Holder, Ports
 
+from .project import HostProject
 from .state import get_label, get_name
 
 if TYPE_CHECKING:
@@ -58,10 +59,19 @@ def list_missing_addresses(wanted: Sequence[Ports]) -> list[str]:
     return [address for address in addresses if _try_port(address, 0, "tcp") == errno.EADDRNOTAVAIL]
 
 
-def _list_listeners() -> Iterator[tuple[Ports, str]]:
-    """Yield the port and the inode of each socket that waits for callers."""
+def is_listening(project: HostProject, container_id: str) -> bool:
+    """Return whether a container takes TCP connections from others."""
+    container = project.engine.get(f"/containers/{container_id}/json")
+    listeners = _list_listeners(container["State"]["Pid"]) if container else ()
+    return any(
+        p.protocol == "tcp" and not p.address.startswith("127.") and p.address != "::1" for p, _ in listeners
+    )
+
+
+def _list_listeners(pid: int | str = "self") -> Iterator[tuple[Ports, str]]:
+    """Yield the port and the inode of each socket that waits for callers, in a process's network."""
     for name in ("tcp", "tcp6", "udp", "udp6"):
-        with contextlib.suppress(FileNotFoundError), open(f"/proc/net/{name}", encoding="ascii") as file:
+        with contextlib.suppress(OSError), open(f"/proc/{pid}/net/{name}", encoding="ascii") as file:
             for fields in (fields for fields in map(str.split, file) if fields[3] == LISTENING[name[:3]]):
                 words, port = fields[1].split(":")
                 packed = b"".join(

@@ -21,7 +21,7 @@ from .frames import BUSY, CHUNK_BYTES, DATA, END, Failure, read_chunks, send_fra
 from .state import get_label, list_entries, read_records
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterator
+    from collections.abc import Container, Iterator, Mapping
 
 ENGINE_SECONDS = 120
 OUTPUT_LINES = 15
@@ -49,15 +49,40 @@ class HostProject:
             self.manifest = json.load(file)
 
     def save_record(self) -> None:
-        _write_durably(f"{STATE_FOLDER}/{self.name}.json", self.record)
+        write_durably(f"{STATE_FOLDER}/{self.name}.json", self.record)
 
     def save_manifest(self) -> None:
-        _write_durably(f"{STATE_FOLDER}/{self.name}.files", self.manifest)
+        write_durably(f"{STATE_FOLDER}/{self.name}.files", self.manifest)
 
     def forget_files(self, top: str) -> None:
         """Take the files at and below a path out of the manifest."""
         self.manifest = {path: entry for path, entry in self.manifest.items() if not is_within(path, top)}
         self.save_manifest()
+
+    def note_own_image(self, image_id: str, name: str) -> None:
+        self.record["own_images"][image_id] = sorted({*self.record["own_images"].get(image_id, ()), name})
+
+    @property
+    def compose_folder(self) -> str:
+        """Where Compose is to run. Without files, it goes by the containers' labels."""
+        return (
+            self.record["folder"]
+            if os.path.isfile(f"{self.record['folder']}/.env") and self.manifest
+            else "/"
+        )
+
+    @property
+    def compose_command(self) -> tuple[str, ...]:
+        return ("docker", "compose", *(("-p", self.name) if self.compose_folder == "/" else ()))
+
+    def render_files(self) -> str:
+        """Return this host's part of the project as Compose resolves it, in JSON."""
+        if self.compose_folder == "/":
+            return "{}"
+        command = ("docker", "compose", "config", "--format=json")
+        return run_program(
+            "Compose refuses the files that the host has", *command, folder=self.compose_folder
+        )
 
     @functools.cached_property
     def bound_volumes(self) -> dict[str, str]:
@@ -110,7 +135,7 @@ def lock_records() -> Iterator[None]:
         yield
 
 
-def _write_durably(path: str, value: object) -> None:
+def write_durably(path: str, value: object) -> None:
     with open(f"{path}.new", "w", encoding="ascii") as file:
         json.dump(value, file)
         file.flush()
@@ -121,14 +146,16 @@ def _write_durably(path: str, value: object) -> None:
 
 
 @contextlib.contextmanager
-def start_program(what: str, *words: str, folder: str = "/", **streams: Any) -> Iterator[Any]:
+def start_program(
+    what: str, *words: str, folder: str = "/", variables: Mapping[str, str] | None = None, **streams: Any
+) -> Iterator[Any]:
     """Yield a running program, and wait for it. If it fails, raise `Failure` with ``what`` and its output."""
     with open(os.memfd_create("output"), "w+b") as output:
         streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output, **streams}
         with subprocess.Popen(
             words,
             cwd=folder,
-            env={**ENVIRONMENT, "PWD": folder},
+            env={**(variables or {}), **ENVIRONMENT, "PWD": folder},
             bufsize=0,
             start_new_session=True,
             **streams,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.placement import (
     ARRIVED,
@@ -23,7 +23,13 @@ from .frames import NOTE, send_frame
 from .inspection import digest_inputs
 from .places import inspect_data, list_used_keys, locate_data, observe_data
 from .project import HostProject, create_root, run_program
+from .releases import remove_releases
+from .replacement import Rollout, replace_containers
 from .state import get_label
+from .waiting import Expectation
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 
 def start_services(
@@ -34,21 +40,30 @@ def start_services(
     named: list[str],
     deployed: Deployment,
     no_deps: bool,
+    forced: list[str],
+    rollouts: list[Any],
+    seconds: float,
 ) -> None:
     """Run `docker compose up`, and have it recreate the services with a change that it can't see.
 
     ``inputs`` has each one's arguments of `digest_inputs`. ``data`` has the keys of the data that they start
-    on, and ``named`` those of its anonymous volumes that the override mounts by name.
+    on, and ``named`` those of its anonymous volumes that the override mounts by name. The ``forced``
+    services are recreated in any case. ``rollouts`` has the fields of a `Rollout` for those that are replaced
+    in steps.
     """
-    record, restarted = project.record, []
+    record, restarted, before = project.record, [], dict(project.record["started"])
+    rolling = {fields["service"]: fields for fields in rollouts}
     for name, wanted in services.items():
         wanted["inputs"] = digest_inputs(project, **inputs[name])
         last = {**wanted, **record["started"].get(name, wanted)}
-        if (last["content"], last["inputs"]) != (wanted["content"], wanted["inputs"]):
+        must_restart = is_replaced(last["follows"], wanted["follows"])  # type: ignore[arg-type]
+        is_outdated = (last["content"], last["inputs"]) != (wanted["content"], wanted["inputs"])
+        if is_outdated or name in forced or (must_restart and rolling.get(name, {}).get("starts_first")):
             record["outdated"].append(name)
-        elif is_replaced(last["follows"], wanted["follows"]):  # type: ignore[arg-type]
+        elif must_restart:
             restarted.append(name)
     if restarted:
+        rolling = {name: fields for name, fields in rolling.items() if name not in restarted}
         stop_services(project, restarted)
     record["started"].update(services)
     record["deployed"] = deployed
@@ -58,14 +73,29 @@ def start_services(
             details = record["details"][key] = CopyDetails(volume=locate_data(project, key).volume)
         record["data"][key], details["is_named"] = OWN, key in named
     project.save_record()
-    forced = {get_label(entry, "service") for entry in project.list_entries(services)} & {*record["outdated"]}
-    command = ("docker", "compose", "up", "--detach", "--no-build", "--pull=never", *["--no-deps"] * no_deps)
+    outdated = {get_label(entry, "service") for entry in project.list_entries(services)} & {
+        *record["outdated"]
+    }
+
+    def run_compose(names: Iterable[str], *options: str) -> None:
+        if words := sorted(names):
+            command = ("docker", "compose", "up", "--no-build", "--pull=never", *["--no-deps"] * no_deps)
+            failure = f"Compose can't start {', '.join(words)}"
+            run_program(failure, *command, *options, "--", *words, folder=record["folder"])
+
     try:
-        for names, options in ((forced, ["--force-recreate"]), (services.keys() - forced, [])):
-            if words := sorted(names):
-                failure = f"Compose can't start {', '.join(words)}"
-                run_program(failure, *command, *options, "--", *words, folder=record["folder"])
-        record["outdated"] = sorted({*record["outdated"]} - services.keys())
+        run_compose(outdated - rolling.keys(), "--detach", "--force-recreate")
+        run_compose(services.keys() - outdated - rolling.keys(), "--detach")
+        record["outdated"] = sorted({*record["outdated"]} - (services.keys() - rolling.keys()))
+        updates = [
+            Rollout(
+                **{**fields, "expectation": Expectation(*fields["expectation"])}, is_forced=name in outdated
+            )
+            for name, fields in rolling.items()
+        ]
+        failed = replace_containers(project, updates, run_compose, seconds)
+        record["outdated"] = sorted({*record["outdated"]} - rolling.keys() | {*failed})
+        record["started"].update({name: before[name] for name in failed if name in before})
     finally:
         observe_data(project, list_used_keys(project, services))
         project.save_record()
@@ -100,6 +130,8 @@ def remove_services(project: HostProject, services: list[str], stop: bool, volum
         project.record["started"] = {
             name: last for name, last in project.record["started"].items() if name not in services
         }
+        for name in services:
+            project.record["journal"].pop(name, None)
         project.save_record()
 
 
@@ -109,6 +141,7 @@ def remove_volumes(project: HostProject) -> None:
     volumes = project.engine.get("/volumes")["Volumes"] or ()
     if names := [v["Name"] for v in volumes if get_label(v, "project") == project.name or v["Name"] in own]:
         run_program("the volumes can't be removed", "docker", "volume", "rm", *names)
+    remove_releases(project)
     delete_unused_files(project, [], in_writable_mounts=True)
     data = project.record["data"]
     project.record["data"] = kept = {key: data[key] for key in data if inspect_data(project, key)["has_data"]}

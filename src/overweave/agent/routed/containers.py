@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import os
 import select
-import signal
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.model.policy import build_container_terms
 from overweave.agent.model.records import is_ip, load_json_text
 from overweave.agent.runtime.engine import EngineClient, EngineError
+from overweave.agent.runtime.serving import Withdrawals, parse_signal
 
 from .bridge_ports import find_namespace_id, list_bridge_ports
 from .dns_server import encode_name
@@ -87,7 +87,7 @@ class ContainerWatcher:
         # A key has the container's id, and all else that needs a new inspection when it changes.
         self._known: dict[tuple[str, ...], _RunningContainer | None] = {}
         self._healthy: set[str] = set()
-        self._stopping_until: dict[int, float] = {}
+        self._withdrawals = Withdrawals()
         self._networks: dict[str, Any] = {}
         self._unread = b""
         self._told: LocalState | None = None
@@ -127,7 +127,12 @@ class ContainerWatcher:
             if descriptor >= 0:
                 poll.register(descriptor, select.POLLIN)
         while True:
-            ready = {descriptor for descriptor, _ in poll.poll(1000 * max(deadline - time.monotonic(), 0))}
+            left = min(max(deadline - time.monotonic(), 0), self._withdrawals.poll_seconds)
+            ready = {descriptor for descriptor, _ in poll.poll(1000 * left)}
+            if self._withdrawals.refresh():
+                self._report_state_if_changed()
+            if not ready and time.monotonic() < deadline:
+                continue
             if self._ports.read_events() or ready != {links}:
                 return ready
 
@@ -146,23 +151,23 @@ class ContainerWatcher:
         return bool(chunk)
 
     def _record_stop_signal(self, container_id: str, number: int) -> None:
-        """Mark a container as stopping if the signal ``number`` is its stop signal or SIGKILL."""
-        now = time.monotonic()
-        self._stopping_until = {pid: until for pid, until in self._stopping_until.items() if until > now}
+        """Withdraw a container if the signal ``number`` stops it."""
         for key, running in self._known.items():
-            if running and key[0] == container_id and number in (running.stop_signal, signal.SIGKILL):
-                self._stopping_until[running.pid] = now + running.stop_seconds
+            if running and key[0] == container_id:
+                self._withdrawals.note_signal(
+                    container_id, running.pid, number, running.stop_signal, running.stop_seconds
+                )
 
     def _report_state_if_changed(self) -> None:
         """Pass the running containers, their readiness and their DNS names to the callback, if any
         changed."""
         containers: list[RoutedContainer] = []
         other_names: dict[str, frozenset[bytes]] = {}
-        now = time.monotonic()
+        self._withdrawals.refresh()
         for key, running in self._known.items():
             if running:
                 is_healthy = key[0] in self._healthy or not running.has_health_check
-                is_ready = is_healthy and self._stopping_until.get(running.pid, 0) < now
+                is_ready = is_healthy and not self._withdrawals.includes(key[0], running.pid)
                 containers += (container._replace(is_ready=is_ready) for container in running.joined)
             for network, names in running.other_names.items() if running else ():
                 other_names[network] = other_names.get(network, frozenset()) | names
@@ -261,16 +266,6 @@ class ContainerWatcher:
             return not is_swarms, -(endpoint.get("GwPriority") or 0), is_internal, not is_dual, name
 
         return tuple(sorted(endpoints, key=rank_network) if len(endpoints) > 1 else endpoints)
-
-
-def parse_signal(text: str) -> int:
-    """Return the number of a signal as Docker writes it, such as SIGQUIT, quit, 3 or SIGRTMIN+3; else 0."""
-    name = text.upper()[3:] if text.upper().startswith("SIG") else text.upper()
-    base, offset = (name[:5], name[5:]) if name.startswith("RT") else (name, "")
-    try:
-        return int(name) if name.isdigit() else signal.Signals[f"SIG{base}"] + int(offset or 0)
-    except (KeyError, ValueError):
-        return 0
 
 
 def _find_endpoints(container: Any) -> dict[str, Any]:

@@ -35,7 +35,8 @@ class RoutedContainer(NamedTuple):
 
     - ``names``: its DNS names, beginning with the container's own name.
     - ``terms``: its name and labels, for the selectors of a network policy.
-    - ``is_ready``: false if it is stopping, or has a health check that it does not pass.
+    - ``is_ready``: false if it is stopping or hidden by an update, or has a health check that it does not
+      pass.
     - ``segment``: the number of the network's segment; 0 for the main network.
     - ``port``: the name of the bridge port to which it is attached.
     - ``published``: its published ports, each as (protocol, host address or "" for all, host port, container

@@ -2,100 +2,41 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
 import shlex
-import signal
 import sys
 import threading
-from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from queue import SimpleQueue
-from typing import NamedTuple
 
 from invoke.exceptions import Exit
 from rich.console import Group
 from rich.text import Text
 
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
-from overweave.cli.execution.fleet import find_host
 from overweave.cli.execution.options import CHANGING, CHANGING_NETWORK, HOSTS, READING, Options
-from overweave.cli.execution.projects import PROJECT_HELP, apply_compose_options, choose_sources
-from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.projects import PROJECT_HELP
+from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.running_projects import (
+    COMMAND_HELP,
+    SERVICE_HELP,
+    Selection,
+    choose_container,
+    end_with_reader,
+    find_projects,
+    list_service_rows,
+    read_variable_options,
+    warn_of_silent_hosts,
+)
 from overweave.cli.report import data as report_data
 from overweave.cli.report.projects import format_log_lines, list_rows, render_rows
 from overweave.cli.report.serialise import build_json_report
-from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
+from overweave.core.errors import OverweaveError, Refused, UsageError
 from overweave.core.grouping import group_by_key
-from overweave.core.model import Fleet
 from overweave.core.protocols import Activity
-from overweave.core.wording import format_count, join_first_items
-from overweave.inventory.compose.read import read_project_name
+from overweave.core.wording import format_count
 from overweave.projects.console import run_in_container, stream_logs
-from overweave.projects.facts import States, find_placement, survey_fleet
 from overweave.remote.steps import make_plan
-
-SERVICE_HELP = {"service": "only this service; names may also follow the task without the option"}
-
-
-class _Selection(NamedTuple):
-    """The options that choose a command's projects."""
-
-    files: list[str] | None
-    name: str
-    env_files: list[str] | None
-
-    def list_names(self, fleet: Fleet) -> list[str]:
-        sources = (
-            apply_compose_options(source, self.env_files) for source in choose_sources(fleet, self.files)
-        )
-        return [self.name] if self.name else list(map(read_project_name, sources))
-
-
-def _find_projects(
-    run: TaskRun, selection: _Selection, services: Sequence[str] = (), *, guesses: bool = True
-) -> dict[str, States]:
-    """Return the command's projects on the hosts. If it has none and ``guesses``, take all that `up`
-    started."""
-    session, name = run.session, selection.name
-    names = selection.list_names(session.fleet)
-    found, errors = survey_fleet(session)
-    if len(errors) == len(session.hosts):
-        raise FleetError(list(errors.values()))
-    session.leave_out(errors)
-    if (name and name not in found and guesses) or not (names or guesses):
-        hint = f"--project takes one of {', '.join(found)}" if found else "`overweave up` starts one"
-        raise UsageError(f"the hosts have no project {name!r}" if name else "no project is named", hint=hint)
-    projects = {
-        key: states
-        for key, states in found.items()
-        if key in names or (not names and find_placement(states)["serial"])
-    }
-    known = sorted({row.service for row in list_rows(projects)})
-    for service in (service for service in services if service not in known):
-        raise UsageError(
-            f"there is no service {service!r}",
-            hint=f"take one of {join_first_items(known, 30)}"
-            if known
-            else "`overweave up` starts the project",
-        )
-    return projects
-
-
-def _warn_of_silent_hosts(run: TaskRun) -> None:
-    for host, reason, _ in run.session.not_asked.list_reasons() if run.session.not_asked else ():
-        print(f"{host} was not asked: {reason}", file=sys.stderr)
-
-
-@contextlib.contextmanager
-def _end_with_reader() -> Iterator[None]:
-    """End quietly if the output's reader does, as `head` does."""
-    try:
-        yield
-    except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        raise Exit(code=128 + signal.SIGPIPE) from None
 
 
 @cluster_task(
@@ -124,7 +65,7 @@ def ps(
     with start_run(c, options, skip_unreachable=True) as run:
         rows = [
             row
-            for row in list_rows(_find_projects(run, _Selection(compose, project, env_file), service or ()))
+            for row in list_rows(find_projects(run, Selection(compose, project, env_file), service or ()))
             if not service or row.service in service
         ]
         run.show(render_rows(rows), build_json_report("ps", containers=[row._asdict() for row in rows]))
@@ -170,12 +111,12 @@ def logs(
         *["--timestamps"] * timestamps,
         "--",
     ]
-    with start_run(c, options, skip_unreachable=True) as run, _end_with_reader():
+    with start_run(c, options, skip_unreachable=True) as run, end_with_reader():
         session, rows = (
             run.session,
-            list_rows(_find_projects(run, _Selection(compose, project, env_file), service or ())),
+            list_rows(find_projects(run, Selection(compose, project, env_file), service or ())),
         )
-        _warn_of_silent_hosts(run)
+        warn_of_silent_hosts(run)
         sources = group_by_key(
             ((row.host, row.project), row.service)
             for row in rows
@@ -216,14 +157,10 @@ def logs(
     section=Section.INSPECT,
     iterable=["compose", "env_file", "env"],
     help=PROJECT_HELP
+    | COMMAND_HELP
     | {
         "service": "the service in whose container the command runs",
-        "on": "the host, if the service runs on several (default: the first)",
         "index": "which of the service's containers, counted from 1",
-        "user": "run as this user; also -u",
-        "workdir": "run in this folder; also -w",
-        "env": "set a variable, as in NAME=VALUE; also -e",
-        "no-tty": "give the command no terminal; also -T",
     },
 )
 def exec_(
@@ -249,42 +186,21 @@ def exec_(
     """
     if not (command := shlex.split(c.remainder)):
         raise UsageError("no command is given", hint=f"as in `overweave exec {shlex.quote(service)} -- sh`")
-    with start_run(c, options, skip_unreachable=True) as run, _end_with_reader():
-        host = found.name if (found := find_host(run.session.fleet, on)) else on
-        rows = [
-            row
-            for row in list_rows(_find_projects(run, _Selection(compose, project, env_file), [service]))
-            if row.service == service
-        ]
-        if len(owners := sorted({row.project for row in rows})) > 1:
-            raise UsageError(
-                f"several projects have a service {service}",
-                hint=f"--project takes one of {', '.join(owners)}",
-            )
-        running = [
-            row for row in rows if row.state == "running" and (row.host == host if host else row.placed)
-        ]
-        if not 0 < index <= len(running):
-            raise Refused(
-                f"service {service} has no such container running{host and f' on {host}'}",
-                hint="see `overweave ps`",
-            )
-        _warn_of_silent_hosts(run)
-        # The exit code is the command's.
-        run.session.require_remaining_hosts()
-        row = running[index - 1]
+    with start_run(c, options, skip_unreachable=True) as run, end_with_reader():
+        rows = list_service_rows(run, Selection(compose, project, env_file), service, on)
+        row = choose_container([row for row in rows if row.state == "running"], index, service, on)
         run.progress(row.host, f"in {row.name}")
-        variables = {
-            name: value if equals else os.environ.get(name, "")
-            for name, equals, value in (word.partition("=") for word in env or ())
-        }
-        words = [f"--user={user}", f"--workdir={workdir}", row.name, *command]
+        terminal = not no_tty and sys.stdin.isatty() and sys.stdout.isatty()
+        words = [
+            "exec",
+            "-it" if terminal else "-i",
+            f"--user={user}",
+            f"--workdir={workdir}",
+            row.name,
+            *command,
+        ]
         status = run_in_container(
-            run.session,
-            row.host,
-            words,
-            variables,
-            terminal=not no_tty and sys.stdin.isatty() and sys.stdout.isatty(),
+            run.session, row.host, "", words, read_variable_options(env), terminal=terminal
         )
     if status:
         raise Exit(code=status)
@@ -324,7 +240,7 @@ def data(
     with start_run(
         c, options if prune else replace(options, names=READING.names), skip_unreachable=True
     ) as run:
-        projects = _find_projects(run, _Selection(compose, project, env_file), service or ())
+        projects = find_projects(run, Selection(compose, project, env_file), service or ())
         run.progress("", Activity("measuring the data"))
         rows = [
             row
@@ -382,11 +298,11 @@ def down(
     with start_run(c, options, skip_unreachable=True) as run:
         session, projects = (
             run.session,
-            _find_projects(run, _Selection(compose, project, env_file), guesses=False),
+            find_projects(run, Selection(compose, project, env_file), guesses=False),
         )
         if session.not_asked and (volumes or networks):
             raise Refused("--volumes and --networks need all hosts", hint="leave them out for now")
-        names = tuple(_Selection(compose, project, env_file).list_names(session.fleet))
+        names = tuple(Selection(compose, project, env_file).list_names(session.fleet))
         plan = make_plan(
             *(
                 stage

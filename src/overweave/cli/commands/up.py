@@ -18,7 +18,7 @@ from overweave.cli.execution.data_options import DATA_HELP, DataOptions, describ
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.inventory_file import DEFAULT_INVENTORY
 from overweave.cli.execution.options import Options, exit_unless
-from overweave.cli.execution.projects import PROJECT_HELP, apply_compose_options, choose_sources
+from overweave.cli.execution.projects import PROJECT_HELP, UPDATE_HELP, apply_compose_options, choose_sources
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.session import (
     Progress,
@@ -36,12 +36,13 @@ from overweave.cli.shell.habits import ALL_SERVICES
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import UsageError
 from overweave.core.files import write_atomically
+from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
 from overweave.core.protocols import Activity
 from overweave.inventory.compose.read import read_project_name, require_distinct_projects
-from overweave.projects.placement import parse_places, parse_socket_users
-from overweave.projects.plan import UpOptions
-from overweave.projects.read import read_bundle
+from overweave.projects.options import DRAIN_SECONDS, UpOptions
+from overweave.projects.placement import find_service, parse_places, parse_socket_users
+from overweave.projects.read import Reading, read_bundle
 from overweave.projects.steps import ServiceStep
 from overweave.remote.steps import Plan
 from overweave.remote.steps.packages import list_docker_install_hosts
@@ -69,20 +70,27 @@ UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes")
         "delete_files",
         "env_file",
         "profile",
+        "service",
     ],
     help=PROJECT_HELP
     | DATA_HELP
+    | UPDATE_HELP
     | {
         "place": "the hosts of a service, as in api=web1,web2 or PROJECT/api=web1; repeat it for more "
         "services",
         "fleet-socket": "give this service, such as Traefik, a read-only socket with all hosts' containers "
         "in place of Docker's; it keeps that until you say `none`",
+        "service": "only this service and those that it needs; names may also follow the task without "
+        "the option",
+        "no-deps": "leave out the services that the named ones need",
+        "force-recreate": "replace the containers of the named services, or of all, even if nothing has "
+        "changed",
+        "keep-releases": "how many releases the hosts keep from now on (at first: 3)",
         "profile": "also start the services of this profile; repeat the option for more",
         "pull": "pull all images again, unless their `pull_policy` forbids it, and build on the newest bases",
         "build": "also build the images whose `pull_policy` prefers the registry",
         "no-build": "build nothing: take the images that the hosts or the registry have",
         "remove-orphans": "remove the containers of services that are no longer active in the files",
-        "timeout": "how many seconds a health check or a job may take (default: 600)",
         "save-inventory": f"write the hosts and projects to {DEFAULT_INVENTORY}, without asking",
         "yes": "don't ask before containers restart or stop",
     },
@@ -108,13 +116,18 @@ def up(
     profile: list[str] | None = None,
     build: bool = False,
     no_build: bool = False,
+    service: list[str] | None = None,
+    no_deps: bool = False,
+    force_recreate: bool = False,
+    drain: float = DRAIN_SECONDS,
+    keep_releases: int = 0,
 ) -> None:
     """
     Run a Compose project across the hosts.
 
     Takes the projects of --compose, of the inventory, or of the current folder. Deploys the networks, copies
     what the services use, and has each host's Compose start them in the order of depends_on. Then checks the
-    project. A second run updates only what has changed, host by host.
+    project. A second run updates only what has changed, host by host, and undoes a release that fails.
 
     A service without --place stays where it is. A new one goes with the services that it is tied to, or else
     to the first host. A service that had data never starts without it, or twice, unless an option says so.
@@ -130,16 +143,20 @@ def up(
     progress("", Activity("reading the Compose files"))
     if build and no_build:
         raise UsageError("--build and --no-build contradict each other", hint="leave one out")
+    if drain < 0 or keep_releases < 0:
+        raise UsageError("--drain and --keep-releases take no negative number", hint="as in --drain 30")
+    reading = Reading(build or (False if no_build else None), service or (), not no_deps)
     sources = [
         apply_compose_options(s, env_file, profile) for s in _choose_projects(wanted, compose, project)
     ]
-    bundles = [
-        read_bundle(source, wanted.names, build or (False if no_build else None)) for source in sources
-    ]
+    bundles = [read_bundle(source, wanted.names, reading) for source in sources]
     if len(require_distinct_projects(zip(sources, (b.summary for b in bundles), strict=True))) < len(sources):
         raise UsageError(
             "a project is named twice", hint="give each once, or give it another `project:` in the inventory"
         )
+    named = group_by_key(find_service("up", word, bundles) for word in service or ())
+    sources = [source for source, bundle in zip(sources, bundles, strict=True) if bundle.services]
+    bundles = [bundle for bundle in bundles if bundle.services]
     users = parse_socket_users(fleet_socket or (), bundles)
     bundles = [
         replace(bundle, fleet_socket=source.fleet_socket, socket_option=users.get(bundle.name))
@@ -162,11 +179,20 @@ def up(
         from overweave.overlay import deploy
         from overweave.overlay.check.run import check_projects
         from overweave.projects.check import check_placements
+        from overweave.projects.releases.rollback import undo_releases
         from overweave.projects.up import plan_up, run_up
 
         session, summaries = run.session, run.note_projects(tuple(bundle.summary for bundle in bundles))
         chosen = UpOptions(
-            choices, pull, remove_orphans, timeout, describe_current_run("up").who, time.time()
+            choices,
+            pull,
+            remove_orphans,
+            timeout,
+            describe_current_run("up").who,
+            time.time(),
+            drain,
+            forced={b.name: named.get(b.name, [*b.services]) for b in bundles} if force_recreate else {},
+            kept_releases=keep_releases,
         )
         make_plan = partial(plan_up, session, bundles, wishes, chosen)
         if options.dry_run:
@@ -194,6 +220,7 @@ def up(
             _confirm_once(run),
             replace_network=options.replace_network,
             describe_stranded=partial(describe_stranded, choices=choices),
+            undo=partial(undo_releases, session, options=chosen),
         )
         report = partial(
             build_json_report,
@@ -207,7 +234,10 @@ def up(
             exit_unless(False)
         names = [bundle.name for bundle in bundles]
         warnings = planned.list_warnings(session.found)
-        verdict = check_projects(session, names, lambda: [*check_placements(session, names), *warnings])
+        ignored = {(bundle.name, name) for bundle in bundles for name in bundle.unselected}
+        verdict = check_projects(
+            session, names, lambda: [*check_placements(session, names, ignored), *warnings]
+        )
         run.show(check_text.render_verdict(verdict), report(check=check_data.verdict_to_json(verdict)))
     if not fleet.read_inventory(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config).fleet:
         pinned = [replace(source, project=name) for source, name in zip(sources, names, strict=True)]

@@ -17,6 +17,10 @@ PROJECT_HELP = {
     "project": "the project's name, as with Compose's -p",
     "env-file": "read the project's variables from this file, in place of .env; repeat the option for more",
 }
+UPDATE_HELP = {
+    "timeout": "how many seconds a health check or a job may take (default: 600)",
+    "drain": "how many seconds an old container has for its requests once the new one serves (default: 5)",
+}
 
 
 def apply_compose_options(

@@ -15,6 +15,7 @@ from overweave.core.printable import to_safe_line, to_safe_text
 from overweave.core.wording import format_count, join_first_items
 from overweave.projects.changes import FILE_STATES
 from overweave.projects.facts import States, find_differing_replicas, find_placement
+from overweave.projects.strategy import find_obstacle
 
 from .serialise import JsonObject
 from .terminal import create_plain_table, summarize
@@ -152,10 +153,30 @@ def _render_notes(project: ProjectPlan) -> list[Text]:
         lines.append(
             Text(to_safe_text(f"variables that change in {project.name}: {', '.join(project.variables)}"))
         )
+    lines += _render_strategies(project)
     if moved := project.images.moved_tags:
         tags = (f"{image} on {summarize_hosts(hosts, MAX_HOSTS_LENGTH)}" for image, hosts in moved.items())
         lines.append(Text(to_safe_text(f"tags that may move: {'; '.join(tags)}")))
     return lines
+
+
+def _render_strategies(project: ProjectPlan) -> Iterator[Text]:
+    groups = group_by_key(
+        (_describe_downtime(project, name), f"{name} ({found.why})" if found.why else name)
+        for name, found in project.strategies.items()
+    )
+    for heading, names in groups.items():
+        yield Text(to_safe_text(f"{heading}: {', '.join(names)}"))
+
+
+def _describe_downtime(project: ProjectPlan, name: str) -> str:
+    if project.strategies[name].starts_first:
+        return "updated without downtime"
+    service = project.bundle.services[name]
+    has_others = project.hosts[name][1:] or (
+        service.replicas > 1 and not find_obstacle(project.bundle, project.states, name)
+    )
+    return "stopped in turns" if has_others and service.update.parallelism else "down for a moment"
 
 
 def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
@@ -167,6 +188,7 @@ def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
                 for name, place in project.places.items()
             },
             "moved_tags": project.images.moved_tags,
+            "updates": {name: strategy._asdict() for name, strategy in project.strategies.items()},
             "notes": project.notes,
             "files": [
                 {"host": found.host, "state": FILE_STATES[found.action], "paths": found.paths}

@@ -18,23 +18,27 @@ SSH_FLAGS = ("-H", "-i", "-S")
 """Fabric's own options. After a task that still needs an argument, Invoke would take them for it."""
 
 
+COMMAND_FLAGS = {
+    **dict.fromkeys(("-it", "-ti", "-t"), ""),
+    "-T": "--no-tty",
+    "-u": "--user",
+    "-w": "--workdir",
+    "-e": "--env",
+}
 COMPOSE_FLAGS = {
     "up": {"-d": "", "--detach": "", "--wait": "", "-f": "--compose"},
-    "down": {"-f": "--compose"},
     "ps": {"-a": "", "--all": "", "-f": "--compose"},
-    "data": {"-f": "--compose"},
     "logs": {"-f": "--follow", "-n": "--tail", "-t": "--timestamps"},
-    "exec": {
-        "-it": "",
-        "-ti": "",
-        "-t": "",
-        "-T": "--no-tty",
-        "-u": "--user",
-        "-w": "--workdir",
-        "-e": "--env",
+    "exec": COMMAND_FLAGS,
+    "run": COMMAND_FLAGS | {"--rm": "", "--no-deps": ""},
+    "cp": {"-a": "--archive", "-L": "--follow-link", "--all": ""},
+    **{
+        task: {"-f": "--compose"}
+        for task in ("down", "data", "releases", "rollback", "start", "stop", "restart")
     },
 }
 """Compose's options by task, with ours for them; "" for what the task does anyway."""
+COMMAND_TASKS = ("exec", "run")
 PULL_WORDS = (["always"], ["missing"], ["never"], ["policy"])
 
 
@@ -49,28 +53,35 @@ def expand_short_names(words: Sequence[str], tasks: Container[str]) -> list[str]
 
 
 def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -> tuple[list[str], list[str]]:
-    """Rewrite a task of `COMPOSE_FLAGS` with its arguments. Also return the command of `exec`, which needs no
-    ``--``. A service may have the name of a task, such as migrate, so no other task can follow."""
+    """Rewrite a task of `COMPOSE_FLAGS` with its arguments. Also return the command of `exec` or `run`, which
+    needs no ``--``. A service may have the name of a task, such as migrate, so no other task can follow."""
     task, *rest = words
     flags, translated, has_service = COMPOSE_FLAGS[task] | {"-p": "--project"}, [task], False
     while rest:
         word = rest.pop(0)
-        if (task, word) == ("exec", "-i") and not (rest and os.path.isfile(os.path.expanduser(rest[0]))):
+        if (
+            task in COMMAND_TASKS
+            and word == "-i"
+            and not (rest and os.path.isfile(os.path.expanduser(rest[0])))
+        ):
             continue  # It is Docker's --interactive, and names no ssh key.
         if task == "up" and (word.startswith("--pull=") or (word == "--pull" and rest[:1] in PULL_WORDS)):
             translated += _translate_pull(word.partition("=")[2] or rest.pop(0))
-        elif word.startswith("-"):
+        elif word.startswith("-") and (task, word) != ("cp", "-"):
             flag = flags.get(word, word)
             has_value = flag in takes_value and rest and (rest[0] == "-" or not rest[0].startswith("-"))
             if has_value and flag == MOVE_FLAG:
                 translated.append(f"{flag}={rest.pop(0)}")
             else:
                 translated += [flag, rest.pop(0)] if has_value else filter(None, [flag])
-        elif task in ("up", "down"):
+        elif task in ("down", "releases"):
             raise UsageError(
                 f"{task} takes whole projects, and no {word!r}", hint="choose one with --project or --compose"
             )
-        elif task == "exec" and has_service:
+        elif task == "cp":
+            translated.append(f"--{'target' if has_service else 'source'}={word}")
+            has_service = True
+        elif task in COMMAND_TASKS and has_service:
             return translated, [word, *rest]
         else:
             translated.insert(1, f"--service={word}")

@@ -30,9 +30,9 @@ SHIPPING_KEYS = (
     "pre_start",
     "ports",
     "devices",
-    "extra_hosts",
+    *("deploy", "healthcheck", "pre_stop", "mac_address", "gpus"),
 )
-"""The keys that decide which images, files and ports a host needs."""
+"""The keys that decide which images, files and ports a host needs, and how a service is updated."""
 RELATIVE_MARK = "/./"
 """Precedes the value of $PWD, so that a path which begins with it still counts as relative."""
 REMOTE_PATH = re.compile(r"[a-z][a-z0-9+-]*://|git@|service:")
@@ -158,9 +158,6 @@ def normalize_service(service: dict[str, Any], folder: Path, what: str) -> dict[
         secrets=index_sources,
         configs=index_sources,
         build=normalize_build,
-        extra_hosts=lambda value: (
-            [f"{k}={v}" for k, v in value.items()] if isinstance(value, dict) else value
-        ),
     )
 
 

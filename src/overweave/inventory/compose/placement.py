@@ -88,11 +88,11 @@ def find_dependencies(service: Mapping[str, Any]) -> dict[str, Dependency]:
             is_true(entry.get("restart")),
             is_true(entry.get("required", True)),
         )
-    owners = _list_owners(service)
+    owners = list_owners(service)
     return found | {other: found.get(other, Dependency())._replace(restart=True) for other in owners}
 
 
-def _list_owners(service: Mapping[str, Any]) -> list[str]:
+def list_owners(service: Mapping[str, Any]) -> list[str]:
     """Return the services whose namespaces or volumes this one has."""
     modes = (str(service.get(key)).partition(":") for key in NAMESPACES)
     owners = [other for kind, _, other in modes if kind == "service"]

@@ -8,7 +8,7 @@ import re
 import shlex
 import signal
 import subprocess
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -64,17 +64,17 @@ def require_distinct_projects(
     return tuple(projects.values())
 
 
-def find_project_files(source: ComposeSource) -> ProjectFiles:
+def find_project_files(source: ComposeSource, shell: Mapping[str, str] = os.environ) -> ProjectFiles:
     """Choose the files and profiles that `docker compose up` would take in the project's folder."""
     first = Path(os.path.abspath(source.file))
     folder = first if first.is_dir() else first.parent
     usual_env_files = list_default_env_files(folder)
     env_files = list(source.env_files) or [
-        folder / name for name in split_comma_list(os.environ.get("COMPOSE_ENV_FILES", ""))
+        folder / name for name in split_comma_list(shell.get("COMPOSE_ENV_FILES", ""))
     ]
-    is_disabled = os.environ.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in ("1", "t", "true")
+    is_disabled = shell.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in ("1", "t", "true")
     env_files = env_files or ([] if is_disabled else usual_env_files)
-    variables = read_variables(env_files, os.environ)
+    variables = read_variables(env_files, shell)
     defaults = _find_default_files(folder, variables)
     if first == folder and not defaults:
         raise ComposeError(f"{folder} has no {DEFAULT_FILES[0]}", hint="name the Compose file with --compose")
@@ -88,7 +88,7 @@ def find_project_files(source: ComposeSource) -> ProjectFiles:
         *(
             ("-f", os.path.relpath(path, folder))
             for path in files
-            if files != defaults or "COMPOSE_FILE" in os.environ
+            if files != defaults or "COMPOSE_FILE" in shell
         ),
         *(("--env-file", word) for word in env_words if env_files != usual_env_files),
         *(("--profile", profile) for profile in profiles),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -66,6 +66,11 @@ class DataPlan:
 
     def list_keys(self, *services: str) -> list[str]:
         return [key for key, storage in self.storage.items() if {*services}.intersection(storage.services)]
+
+    def name_volumes(self, host: str, services: Collection[str]) -> dict[str, str]:
+        """Return the names of the anonymous volumes that these services get on a host, by key."""
+        named = self.named.get(host, {})
+        return {key: named[key] for key in self.list_keys(*services) if key in named}
 
 
 def plan_data(

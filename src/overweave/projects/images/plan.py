@@ -10,11 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from overweave.agent.model.releases import Version, make_release_tag
 from overweave.core.errors import Refused
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Images
 from overweave.projects.facts import States
-from overweave.projects.model import Build, Bundle
+from overweave.projects.model import Build, Bundle, PullPolicy
 from overweave.projects.shipment import pack_builds
 from overweave.remote.steps import Stage, Step
 
@@ -59,7 +60,9 @@ class _Round:
 @dataclass
 class ImagePlanner:
     """``moving`` has the source and the target of each service that moves with its data. ``can_build`` says
-    whether a host has all that some builds need."""
+    whether a host has all that some builds need. A ``pinned`` service gets the images of that version. A tag
+    goes back to one of those if we have built or copied it, or if the run ``moves_tags_back`` after a
+    failure."""
 
     bundle: Bundle
     states: States
@@ -69,11 +72,14 @@ class ImagePlanner:
     can_build: Callable[[str, Iterable[Build]], bool]
     pull: bool
     now: float
+    pinned: Mapping[str, Version] = field(default_factory=dict)
+    moves_tags_back: bool = False
 
     def plan_images(self) -> ImagePlan:
         """Raises `Refused`, and `ComposeError` for a build whose files are missing."""
         self._plan = ImagePlan({host: self._list_orphans_tags(host) for host in self.states})
         self._rounds: dict[int, _Round] = {}
+        self._claims: dict[tuple[str, str], str] = {}
         self._renewed: dict[Key, int] = {}
         """The round in which an image is pulled or built."""
         needs = list(list_needs(self.bundle, self.states, self.places))
@@ -124,6 +130,10 @@ class ImagePlanner:
         return needs + added
 
     def _plan_image(self, key: Key, needs: Sequence[Need]) -> None:
+        if self.pinned and "@" not in key[0]:
+            for need in needs:
+                self._plan_pinned(need, needs)
+            return
         build = self.bundle.builds.get(key[0])
         if build:
             needs = [need._replace(policy=build.policy) for need in needs]
@@ -144,6 +154,40 @@ class ImagePlanner:
         for need, source in sources.items():
             if source and need not in following:
                 self._plan_same_image(need, source)
+
+    def _plan_pinned(self, need: Need, others: Sequence[Need]) -> None:
+        """Give a need's hosts the image of a kept version, and ask no registry."""
+        need = need._replace(policy=PullPolicy("never"))
+        contents = self.pinned[need.service]["images"].get("" if need.runs else need.image, ())
+        alike = [host for host, state in self.states.items() if state.machine == need.machine]
+        kept = (
+            Source(host, image)
+            for host in (*need.hosts, *alike)
+            for content in contents
+            for name in (need.image, make_release_tag(self.bundle.name, content))
+            if (image := need.find_image(self.states, host, name)).content == content
+        )
+        if not (source := next(kept, None) if contents else find_source(self.states, need, others, {})):
+            raise Refused(
+                f"no host has the image that {need.service} had then",
+                hint="check out that release, and run `overweave up`",
+            )
+        is_ours = source.image.id in self.states[source.host].record["own_images"]
+        if not (contents and (is_ours or self.moves_tags_back or not need.runs)):
+            self._plan_same_image(need, source, is_pinned=True)
+            return
+        for host in need.hosts:
+            tag = find_kept_tag(self.states[host], need)
+            if tag and self.states[host].get_image(tag).content == source.image.content:
+                self._plan.tags[host][need.service] = [need.image, tag]
+            elif self._is_claimed(host, need.image, source):
+                self._plan_same_image(need._replace(hosts=(host,)), source, is_pinned=True)
+            else:
+                self._plan_copy(need, source, host, need.image)
+
+    def _is_claimed(self, host: str, name: str, source: Source) -> bool:
+        """Return whether another service of the run needs a name to mean another image."""
+        return self._claims.setdefault((host, name), source.image.content) != source.image.content
 
     def _follows_tag(self, need: Need, due: Sequence[Need]) -> bool:
         """Return whether a service takes the image that is pulled now, or keeps the one that it has."""
@@ -186,14 +230,17 @@ class ImagePlanner:
                 host, "all hosts run the same", self.bundle.remote, source, image, image, True
             )
 
-    def _plan_same_image(self, need: Need, source: Source) -> None:
+    def _plan_same_image(self, need: Need, source: Source, *, is_pinned: bool = False) -> None:
         """Give a need's hosts the image of the source, under the image's own name where that is free."""
-        has_data = any(need.service in storage.writers for storage in self.bundle.storage.values())
+        has_data = not is_pinned and any(need.service in s.writers for s in self.bundle.storage.values())
         for host in need.hosts:
             state, plain = self.states[host], need.find_image(self.states, host)
             tagged = find_tagged_image(self.states, host, need)
             tag = find_kept_tag(state, need) or need.image
-            is_moved = (host, tag) in self._plan.changed and (need.image, need.machine) in self._renewed
+            is_moved = (host, tag) in self._plan.changed and (
+                (need.image, need.machine) in self._renewed
+                or (is_pinned and self._is_claimed(host, tag, source))
+            )
             has_own = need.service not in self.moving and has_data and state.list_containers(need.service)
             if (
                 tagged.id
@@ -223,6 +270,10 @@ class ImagePlanner:
 
     def _plan_copy(self, need: Need, source: Source, host: str, tag: str) -> None:
         if self.states[host].get_image(tag).content != source.image.content:
+            if (
+                own := self.states[host].get_image(make_release_tag(self.bundle.name, source.image.content))
+            ).id:
+                source = Source(host, own)
             may_pull = need.policy.may_pull and not self.archives.find_archive(need.image)
             why = f"{need.service} has it there"
             step = CopyImage(host, why, self.bundle.remote, source.host, source.image.id, tag, may_pull)
@@ -288,7 +339,11 @@ class ImagePlanner:
         for host in hosts:
             self._plan.changed.add((host, image))
             state = self.states[host]
-            if state.get_image(image).id and host not in self._list_built((image, state.machine)):
+            if state.get_image(image).id not in (
+                "",
+                *state.record["own_images"],
+                *state.record["built"].get(image, ()),
+            ):
                 self._plan.moved_tags.setdefault(image, []).append(host)
 
     def _make_build_step(self, host: str, builds: Sequence[Build]) -> BuildImages:

@@ -88,6 +88,8 @@ class CopyImage(ProjectStep):
     digest: str = ""
 
     def __str__(self) -> str:
+        if self.source == self.host:
+            return f"let {self.tag} name an image that it has kept"
         return f"{'get' if self.may_pull else 'copy'} the image {self.tag} from {self.source}"
 
     def run(self, context: StepContext) -> None:

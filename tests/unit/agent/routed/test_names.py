@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 
 from overweave.agent.model.routed_config import parse_routed_config
 from overweave.agent.probe.dns import build_dns_query, parse_answer_addresses
-from overweave.agent.routed.containers import parse_signal
 from overweave.agent.routed.dns_server import (
     AAAA,
     MX,
@@ -34,6 +33,7 @@ from overweave.agent.routed.names import (
     encode_containers,
     parse_containers,
 )
+from overweave.agent.runtime.serving import parse_signal
 from overweave.agent.runtime.signed_stream import LIST_HEADER, MAX_LIST_BYTES, SignedListStream
 
 SLICES = (IPv4Network("10.211.2.0/24"), IPv6Network("fd4f:5700:0:2::/64"))

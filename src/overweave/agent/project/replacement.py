@@ -1,0 +1,240 @@
+"""Replaces the containers of running services a few at a time, and if possible the new ones first.
+
+The record's ``journal`` always names the containers that are to stay if the work is cut off.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+from overweave.agent.runtime.serving import hide_containers
+
+from .frames import NOTE, Failure, send_frame
+from .ports import is_listening
+from .project import HostProject, run_program
+from .state import get_label
+from .waiting import Expectation, await_container
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+PROXY_SECONDS = 3
+"""Traefik applies changes every two seconds."""
+SPARE_SECONDS = 120
+ENDED = ("created", "exited", "dead")
+
+
+@dataclass
+class Rollout:
+    """The update of one service. The tool gives the fields up to ``is_forced``.
+
+    - ``parallelism``: how many containers are replaced at once; 0 for all.
+    - ``is_forced``: the containers are outdated in a way that Compose can't see.
+    - ``old``: those that are still to be replaced.
+    - ``new``, ``leaving``: those of the present round.
+    """
+
+    service: str
+    replicas: int
+    starts_first: bool
+    parallelism: int
+    delay: float
+    drain: float
+    has_hooks: bool
+    expectation: Expectation
+    is_forced: bool = False
+    old: list[str] = field(default_factory=list)
+    new: list[str] = field(default_factory=list)
+    leaving: list[str] = field(default_factory=list)
+
+
+def _list_ids(project: HostProject, service: str) -> list[str]:
+    entries = sorted(project.list_entries([service]), key=lambda entry: entry["Created"])
+    return [entry["Id"] for entry in entries]
+
+
+def replace_containers(
+    project: HostProject, rollouts: Sequence[Rollout], run_compose: Callable[..., None], seconds: float
+) -> list[str]:
+    """Update the services side by side, and return those that failed and may do so. ``run_compose`` runs
+    `docker compose up` for services, with further options. Raises `Failure`."""
+    for rollout in rollouts:
+        entries = project.list_entries([rollout.service])
+        _remove_containers(entry["Id"] for entry in entries if entry["State"] in ENDED)
+        rollout.old = _list_ids(project, rollout.service)
+    failed: list[str] = []
+    while active := [rollout for rollout in rollouts if rollout.old and rollout.service not in failed]:
+        try:
+            _create_successors(project, active, run_compose)
+            failed += _start_successors(project, active, run_compose, seconds)
+        except BaseException:
+            _remove_others(project, [rollout.service for rollout in active])
+            raise
+        _switch_over(project, [rollout for rollout in active if rollout.service not in failed])
+        time.sleep(max((r.delay for r in active if r.old and r.service not in failed), default=0))
+    whole = (rollout for rollout in rollouts if rollout.service not in failed)
+    if scaled := [r.service for r in whole if len(_list_ids(project, r.service)) != r.replicas]:
+        run_compose(scaled, "--detach", "--no-recreate")
+    return failed
+
+
+def _create_successors(
+    project: HostProject, rollouts: Sequence[Rollout], run_compose: Callable[..., None]
+) -> None:
+    """Create the next containers, and tell by them which of the old ones Compose would replace."""
+    before = {rollout.service: _list_ids(project, rollout.service) for rollout in rollouts}
+    _write_journal(project, before)
+    counts = {r.service: len(before[r.service]) + len(r.old[: r.parallelism or None]) for r in rollouts}
+    run_compose(counts, "--no-start", "--no-recreate", *(f"--scale={name}={n}" for name, n in counts.items()))
+    for rollout in rollouts:
+        kinds = {
+            entry["Id"]: (entry["ImageID"], get_label(entry, "config-hash"))
+            for entry in project.list_entries([rollout.service])
+        }
+        if not (created := [key for key in kinds if key not in before[rollout.service]]):
+            raise Failure(f"Compose has created no further container of {rollout.service}")
+        present = (key for key in rollout.old if key in kinds)
+        rollout.old = [key for key in present if rollout.is_forced or kinds[key] != kinds[created[0]]]
+        missing = max(0, rollout.replicas - len(before[rollout.service]) + len(rollout.old))
+        rollout.new = created[: min(missing, len(rollout.old))]
+        _remove_containers(created[len(rollout.new) :])
+        count = len(rollout.new) if len(rollout.new) < missing else len(rollout.old)
+        rollout.leaving, rollout.old = rollout.old[:count], rollout.old[count:]
+
+
+def _start_successors(
+    project: HostProject, rollouts: Sequence[Rollout], run_compose: Callable[..., None], seconds: float
+) -> list[str]:
+    """Start the new containers, and wait for them. Return the services that failed and may do so."""
+    _retire_containers(project, [rollout for rollout in rollouts if not rollout.starts_first])
+    starting, failed = [rollout for rollout in rollouts if rollout.new], []
+    hidden = [key for rollout in starting if rollout.starts_first for key in rollout.new]
+    hide_containers(hidden, seconds * len(hidden) + SPARE_SECONDS)
+    if counts := {rollout.service: len(_list_ids(project, rollout.service)) for rollout in starting}:
+        run_compose(
+            counts, "--detach", "--no-recreate", *(f"--scale={name}={n}" for name, n in counts.items())
+        )
+    for rollout in starting:
+        # Without a health check, a server is ready when it listens as its predecessor does.
+        must_listen = rollout.starts_first and any(is_listening(project, key) for key in rollout.leaving)
+        try:
+            for key in rollout.new:
+                await_container(project, key, rollout.service, rollout.expectation, seconds, must_listen)
+        except Failure as e:
+            if not rollout.expectation.is_optional:
+                raise
+            _remove_containers(rollout.new)
+            project.record["journal"].pop(rollout.service)
+            failed.append(rollout.service)
+            send_frame(NOTE, f"warning: {e.args[0]}; it stays as it was")
+    return failed
+
+
+def _switch_over(project: HostProject, rollouts: Sequence[Rollout]) -> None:
+    """Give the traffic to the new containers, and remove the old ones once they have drained."""
+    _write_journal(
+        project,
+        {r.service: [k for k in _list_ids(project, r.service) if k not in r.leaving] for r in rollouts},
+    )
+    leaving = [key for rollout in rollouts for key in rollout.leaving]
+    _drain_containers(project, leaving, max((rollout.drain for rollout in rollouts), default=0))
+    _retire_containers(project, rollouts)
+    _close_journal(project, [rollout.service for rollout in rollouts])
+
+
+def _drain_containers(project: HostProject, ids: Sequence[str], seconds: float) -> None:
+    """Take containers out of their names and of the fleet socket, and let them finish their requests."""
+    hide_containers(ids, PROXY_SECONDS + seconds + SPARE_SECONDS)
+    if not ids or not seconds:
+        return
+    if endpoints := [found for key in ids for found in _list_overlay_endpoints(project, key)]:
+        time.sleep(PROXY_SECONDS)
+        # A swarm has no other way to drop a name. Open connections survive, since the address stays.
+        for container_id, network, options in endpoints:
+            run_program("", "docker", "network", "disconnect", network, container_id)
+            run_program("", "docker", "network", "connect", *options, network, container_id)
+    time.sleep(seconds)
+
+
+def _list_overlay_endpoints(project: HostProject, container_id: str) -> list[tuple[str, str, list[str]]]:
+    """Return each overlay on which a container has an alias, with the options that keep its address."""
+    container = project.engine.get(f"/containers/{container_id}/json")
+    endpoints = container["NetworkSettings"]["Networks"].values() if container else ()
+    return [
+        (container_id, endpoint["NetworkID"], [f"--ip={endpoint['IPAddress']}"])
+        for endpoint in endpoints
+        if endpoint["IPAddress"]
+        and (project.engine.get(f"/networks/{endpoint['NetworkID']}") or {}).get("Driver") == "overlay"
+    ]
+
+
+def _retire_containers(project: HostProject, rollouts: Sequence[Rollout]) -> None:
+    """Stop and remove the containers that are leaving."""
+    for rollout in (rollout for rollout in rollouts if rollout.has_hooks):
+        _run_stop_hooks(project, rollout.service, rollout.leaving)
+    if ids := [key for rollout in rollouts for key in rollout.leaving]:
+        run_program("the old containers can't be stopped", "docker", "stop", *ids)
+        _remove_containers(ids)
+    for rollout in rollouts:
+        rollout.leaving = []
+
+
+def _run_stop_hooks(project: HostProject, service: str, ids: Sequence[str]) -> None:
+    """Run a service's `pre_stop`. Compose can do that only for all its containers at once."""
+    model = json.loads(project.render_files().replace("$$", "$")) if ids else {}
+    hooks: list[Any] = model.get("services", {}).get(service, {}).get("pre_stop", [])
+    for container_id, hook in ((container_id, hook) for container_id in ids for hook in hooks):
+        variables = {name: value or "" for name, value in (hook.get("environment") or {}).items()}
+        options = [f"--user={hook.get('user', '')}", f"--workdir={hook.get('working_dir', '')}"]
+        options += (
+            *["--privileged"] * bool(hook.get("privileged")),
+            *(f"--env={name}" for name in variables),
+        )
+        run_program("", "docker", "exec", *options, container_id, *hook["command"], variables=variables)
+
+
+def _remove_containers(ids: Iterable[str]) -> None:
+    if words := list(ids):
+        run_program("the containers can't be removed", "docker", "rm", "--force", *words)
+
+
+def _write_journal(project: HostProject, kept: dict[str, list[str]]) -> None:
+    project.record["journal"].update(kept)
+    project.save_record()
+
+
+def _close_journal(project: HostProject, services: Iterable[str]) -> None:
+    hide_containers(())
+    for service in services:
+        project.record["journal"].pop(service, None)
+    project.save_record()
+
+
+def _remove_others(project: HostProject, services: Sequence[str]) -> None:
+    """Remove the containers that the journal does not keep."""
+    journal = project.record["journal"]
+    entries = project.list_entries(journal.keys() & services)
+    _remove_containers(
+        entry["Id"] for entry in entries if entry["Id"] not in journal[get_label(entry, "service")]
+    )
+    _close_journal(project, services)
+
+
+def settle_updates(project: HostProject, drain: float) -> None:
+    """End the updates that were cut off: undo them before their switch, and finish them after it."""
+    leaving: list[Any] = []
+    for service, kept in project.record["journal"].items():
+        entries = project.list_entries([service])
+        # Somebody may have replaced the containers by hand since then.
+        has_server = any(entry["State"] == "running" and entry["Id"] in kept for entry in entries)
+        is_moot = not any(entry["Id"] in kept for entry in entries)
+        others = (entry for entry in entries if entry["Id"] not in kept and not is_moot)
+        leaving += (entry for entry in others if has_server or entry["State"] != "running")
+    if running := [entry["Id"] for entry in leaving if entry["State"] == "running"]:
+        _drain_containers(project, running, drain)
+        run_program("the containers can't be stopped", "docker", "stop", *running)
+    _remove_containers(entry["Id"] for entry in leaving)
+    _close_journal(project, list(project.record["journal"]))

@@ -1,0 +1,255 @@
+"""Compose's daily commands across hosts: `start`, `stop`, `restart`, `run` and `cp`."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Callable, Iterable
+from functools import partial
+
+from invoke.exceptions import Exit
+from rich.text import Text
+
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.options import HOSTS, ROTATING, Options
+from overweave.cli.execution.projects import PROJECT_HELP, UPDATE_HELP
+from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.running_projects import (
+    COMMAND_HELP,
+    SERVICE_HELP,
+    Selection,
+    choose_container,
+    end_with_reader,
+    find_projects,
+    list_service_rows,
+    read_variable_options,
+)
+from overweave.cli.report import data as report_data
+from overweave.cli.report.serialise import build_json_report
+from overweave.core.errors import Refused, UsageError
+from overweave.core.grouping import group_by_key
+from overweave.overlay.changes import apply_plan
+from overweave.overlay.gather import gather_facts
+from overweave.projects.console import run_in_container
+from overweave.projects.control import plan_start, plan_stop
+from overweave.projects.facts import States
+from overweave.projects.file_copies import copy_into_containers, copy_out_of_container
+from overweave.remote.steps import Stage, make_plan
+
+OPTIONS = ROTATING.plus("yes")
+LISTS = ["compose", "env_file", "service"]
+HELP = PROJECT_HELP | SERVICE_HELP | {"yes": "don't ask before all services of a project stop or restart"}
+WAITING_HELP = HELP | {"timeout": UPDATE_HELP["timeout"]}
+
+
+def _control_services(
+    c: FleetContext,
+    options: Options,
+    selection: Selection,
+    services: list[str],
+    plan_project: Callable[[str, States, list[str]], Iterable[Stage]],
+    outcome: str,
+) -> None:
+    with start_run(c, options, skip_unreachable=True) as task:
+        projects = find_projects(task, selection, services, guesses=bool(services))
+        stages: list[Stage] = []
+        for name, states in projects.items():
+            known = {c.service for state in states.values() for c in state.containers}
+            known.update(
+                service for state in states.values() for service in state.record["placement"]["services"]
+            )
+            if (named := [service for service in services if service in known]) or not services:
+                stages += plan_project(name, states, named)
+        plan = make_plan(*stages)
+        if options.dry_run or not plan:
+            task.show_plan(plan)
+            return
+        if not services and any(step.restarts for step in plan.steps):
+            task.ask(task.render_plan(plan), f"All services of {', '.join(projects)} are {outcome}.")
+        task.gather(gather_facts)
+        apply_plan(task.session, plan)
+        task.show(
+            Text(f"{outcome} {', '.join(dict.fromkeys(stage.title for stage in plan.stages))}"),
+            build_json_report(
+                options.task, **report_data.applied_plan_to_json(plan, None, task.progress.seconds)
+            ),
+        )
+
+
+@cluster_task(section=Section.CHANGE, iterable=LISTS, help=HELP)
+def stop(
+    c: FleetContext,
+    options: Options = OPTIONS,
+    compose: list[str] | None = None,
+    project: str = "",
+    env_file: list[str] | None = None,
+    service: list[str] | None = None,
+) -> None:
+    """
+    Stop a project's services on all hosts.
+
+    Their containers stay, and `check` reports them until `start` or `up` starts them again.
+
+    Example: overweave stop worker
+    """
+    _control_services(c, options, Selection(compose, project, env_file), service or [], plan_stop, "stopped")
+
+
+@cluster_task(section=Section.CHANGE, iterable=LISTS, help=WAITING_HELP)
+def start(
+    c: FleetContext,
+    options: Options = OPTIONS,
+    compose: list[str] | None = None,
+    project: str = "",
+    env_file: list[str] | None = None,
+    service: list[str] | None = None,
+    timeout: float = 600.0,
+) -> None:
+    """
+    Start a project's stopped containers, and wait for them.
+
+    Example: overweave start worker
+    """
+    plan_project = partial(plan_start, seconds=timeout, restarts=False)
+    _control_services(
+        c, options, Selection(compose, project, env_file), service or [], plan_project, "started"
+    )
+
+
+@cluster_task(section=Section.CHANGE, iterable=LISTS, help=WAITING_HELP)
+def restart(
+    c: FleetContext,
+    options: Options = OPTIONS,
+    compose: list[str] | None = None,
+    project: str = "",
+    env_file: list[str] | None = None,
+    service: list[str] | None = None,
+    timeout: float = 600.0,
+) -> None:
+    """
+    Restart a project's containers, host by host.
+
+    They keep their settings. `up --force-recreate` replaces them, where it can without downtime.
+
+    Example: overweave restart web
+    """
+    plan_project = partial(plan_start, seconds=timeout, restarts=True)
+    _control_services(
+        c, options, Selection(compose, project, env_file), service or [], plan_project, "restarted"
+    )
+
+
+@cluster_task(
+    section=Section.CHANGE,
+    iterable=["compose", "env_file", "env"],
+    help=PROJECT_HELP
+    | COMMAND_HELP
+    | {
+        "service": "the service whose settings the container gets",
+        "entrypoint": "replace the image's entry point",
+    },
+)
+def run(
+    c: FleetContext,
+    service: str,
+    options: Options = HOSTS,
+    compose: list[str] | None = None,
+    project: str = "",
+    env_file: list[str] | None = None,
+    on: str = "",
+    user: str = "",
+    workdir: str = "",
+    env: list[str] | None = None,
+    entrypoint: str | None = None,
+    no_tty: bool = False,
+) -> None:
+    """
+    Run a command in a new container of a service.
+
+    The container runs where the service is placed, starts no other service, and is removed afterwards. The
+    command gets your terminal or your standard input, and its exit code is that of the task.
+
+    Example: overweave run web -- ./manage.py shell
+    """
+    with start_run(c, options, skip_unreachable=True) as task, end_with_reader():
+        rows = list_service_rows(task, Selection(compose, project, env_file), service, on)
+        if not (row := next((row for row in rows if row.placed and row.state != "unknown"), None)):
+            raise Refused(
+                f"service {service} is placed on no such host that answers", hint="see `overweave ps`"
+            )
+        task.progress(row.host, f"in a new container of {service}")
+        terminal = not no_tty and sys.stdin.isatty() and sys.stdout.isatty()
+        given = {"user": user or None, "workdir": workdir or None, "entrypoint": entrypoint}
+        words = [
+            *("compose", "run", "--rm", "--no-deps", *["-T"] * (not terminal)),
+            *(f"--{name}={value}" for name, value in given.items() if value is not None),
+            *("--", service, *shlex.split(c.remainder)),
+        ]
+        variables = read_variable_options(env)
+        status = run_in_container(task.session, row.host, row.project, words, variables, terminal=terminal)
+    if status:
+        raise Exit(code=status)
+
+
+@cluster_task(
+    section=Section.CHANGE,
+    iterable=["compose", "env_file"],
+    help=PROJECT_HELP
+    | {
+        "source": "SERVICE:PATH, a path on this machine, or - for a tar archive on standard input",
+        "target": "the same, with - for standard output",
+        "on": "only this host",
+        "index": "which of the service's containers, counted from 1 (default: from the first, and into all)",
+        "archive": "keep the files' owners in the container; also -a",
+        "follow-link": "copy what the source leads to, if it is a link; also -L",
+    },
+)
+def cp(
+    c: FleetContext,
+    source: str,
+    target: str,
+    options: Options = HOSTS,
+    compose: list[str] | None = None,
+    project: str = "",
+    env_file: list[str] | None = None,
+    on: str = "",
+    index: int = 0,
+    archive: bool = False,
+    follow_link: bool = False,
+) -> None:
+    """
+    Copy files into or out of a service's containers.
+
+    Paths mean what they mean to `docker cp`.
+
+    Example: overweave cp db:/tmp/dump.sql .
+    """
+    (sender, source_path), (receiver, target_path) = map(_split_path, (source, target))
+    if bool(sender) == bool(receiver):
+        raise UsageError(
+            "exactly one path must name a service", hint="as in `overweave cp db:/tmp/dump.sql .`"
+        )
+    service = sender or receiver
+    with start_run(c, options, skip_unreachable=bool(sender or on)) as task, end_with_reader():
+        rows = [
+            row
+            for row in list_service_rows(task, Selection(compose, project, env_file), service, on)
+            if row.name
+        ]
+        row = choose_container(rows, index or 1, service, on)
+        if sender:
+            copy_out_of_container(
+                task.session, row.host, row.name, source_path, target_path, follows=follow_link
+            )
+        else:
+            containers = group_by_key((found.host, found.name) for found in ([row] if index else rows))
+            copy_into_containers(
+                task.session, containers, source_path, target_path, follows=follow_link, keeps_owner=archive
+            )
+        task.progress("", f"copied {source} to {target}")
+
+
+def _split_path(word: str) -> tuple[str, str]:
+    """Return the service of a path, or "" for one on this machine, and the path itself."""
+    service, colon, path = word.partition(":")
+    return (service, path) if colon and "/" not in service and not word.startswith(".") else ("", word)

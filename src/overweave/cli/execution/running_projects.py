@@ -1,0 +1,121 @@
+"""Finds the projects and containers of the tasks that need no project files."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import sys
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from invoke.exceptions import Exit
+
+from overweave.cli.execution.fleet import find_host
+from overweave.cli.execution.projects import apply_compose_options, choose_sources
+from overweave.cli.execution.runner import TaskRun
+from overweave.cli.report.projects import Row, list_rows
+from overweave.core.errors import FleetError, Refused, UsageError
+from overweave.core.model import Fleet
+from overweave.core.wording import join_first_items
+from overweave.inventory.compose.read import read_project_name
+from overweave.projects.facts import States, find_placement, survey_fleet
+
+COMMAND_HELP = {
+    "on": "the host, if the service runs on several (default: the first)",
+    "user": "run as this user; also -u",
+    "workdir": "run in this folder; also -w",
+    "env": "set a variable, as in NAME=VALUE; also -e",
+    "no-tty": "give the command no terminal; also -T",
+}
+SERVICE_HELP = {"service": "only this service; names may also follow the task without the option"}
+
+
+class Selection(NamedTuple):
+    """The options that choose a command's projects."""
+
+    files: list[str] | None
+    name: str
+    env_files: list[str] | None
+
+    def list_names(self, fleet: Fleet) -> list[str]:
+        sources = (
+            apply_compose_options(source, self.env_files) for source in choose_sources(fleet, self.files)
+        )
+        return [self.name] if self.name else list(map(read_project_name, sources))
+
+
+def find_projects(
+    run: TaskRun, selection: Selection, services: Sequence[str] = (), *, guesses: bool = True
+) -> dict[str, States]:
+    """Return the command's projects on the hosts. If it has none and ``guesses``, take all that `up`
+    started."""
+    session, name = run.session, selection.name
+    names = selection.list_names(session.fleet)
+    found, errors = survey_fleet(session)
+    if len(errors) == len(session.hosts) or (errors and session.not_asked is None):
+        raise FleetError(list(errors.values()))
+    if session.not_asked is not None:
+        session.leave_out(errors)
+    if (name and name not in found and guesses) or not (names or guesses):
+        hint = f"--project takes one of {', '.join(found)}" if found else "`overweave up` starts one"
+        raise UsageError(f"the hosts have no project {name!r}" if name else "no project is named", hint=hint)
+    projects = {
+        key: states
+        for key, states in found.items()
+        if key in names or (not names and find_placement(states)["serial"])
+    }
+    known = sorted({row.service for row in list_rows(projects)})
+    for service in (service for service in services if service not in known):
+        raise UsageError(
+            f"there is no service {service!r}",
+            hint=f"take one of {join_first_items(known, 30)}"
+            if known
+            else "`overweave up` starts the project",
+        )
+    return projects
+
+
+def warn_of_silent_hosts(run: TaskRun) -> None:
+    for host, reason, _ in run.session.not_asked.list_reasons() if run.session.not_asked else ():
+        print(f"{host} was not asked: {reason}", file=sys.stderr)
+
+
+@contextlib.contextmanager
+def end_with_reader() -> Iterator[None]:
+    """End quietly if the output's reader does, as `head` does."""
+    try:
+        yield
+    except BrokenPipeError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        raise Exit(code=128 + signal.SIGPIPE) from None
+
+
+def list_service_rows(run: TaskRun, selection: Selection, service: str, on: str) -> list[Row]:
+    """Return a service's rows on a host, or else where it is placed. Raises `UsageError` if several projects
+    have it."""
+    host = found.name if (found := find_host(run.session.fleet, on)) else on
+    rows = [row for row in list_rows(find_projects(run, selection, [service])) if row.service == service]
+    if len(owners := sorted({row.project for row in rows})) > 1:
+        raise UsageError(
+            f"several projects have a service {service}", hint=f"--project takes one of {', '.join(owners)}"
+        )
+    warn_of_silent_hosts(run)
+    # The exit code is that of the work in the container.
+    run.session.require_remaining_hosts()
+    return [row for row in rows if (row.host == host if host else row.placed)]
+
+
+def choose_container(rows: Sequence[Row], index: int, service: str, on: str) -> Row:
+    """Return the row with a number, counted from 1. Raises `Refused`."""
+    if not 0 < index <= len(rows):
+        raise Refused(
+            f"service {service} has no such container running{on and f' on {on}'}", hint="see `overweave ps`"
+        )
+    return rows[index - 1]
+
+
+def read_variable_options(words: Sequence[str] | None) -> dict[str, str]:
+    """Return the variables of --env. One without a value has that of the shell."""
+    entries = (word.partition("=") for word in words or ())
+    return {name: value if equals else os.environ.get(name, "") for name, equals, value in entries}

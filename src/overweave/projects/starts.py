@@ -1,0 +1,241 @@
+"""Decides which services start on which hosts, in which order, and how. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from overweave.agent.model.needs import AWAITED, JOB, SERVER
+from overweave.agent.model.placement import Deployment, Started, is_replaced
+from overweave.core.grouping import group_by_key
+from overweave.remote.steps import Stage, Step
+
+from .data.plan import DataPlan
+from .facts import States, find_placement
+from .images.plan import ImagePlan
+from .model import HEALTH_CONDITION, JOB_CONDITION, Bundle
+from .options import UpOptions
+from .records import complete_started
+from .releases.history import find_history
+from .steps import AwaitServices, Pause, StartServices, list_container_ids
+from .strategy import Strategy, choose_strategy, find_obstacle
+
+ADOPTED = "is adopted"
+Starts = Mapping[tuple[str, str], str]
+"""The reason for each service and host on which Compose has to run."""
+
+
+@dataclass
+class StartPlanner:
+    """``removed`` has each host and service whose containers go before the starts. On the hosts with
+    ``old_compose``, Compose recreates a service when ``--no-deps`` comes or goes."""
+
+    bundle: Bundle
+    states: States
+    hosts: Mapping[str, Sequence[str]]
+    data: DataPlan
+    images: ImagePlan
+    removed: Collection[tuple[str, str]]
+    options: UpOptions
+    deployed: Deployment
+    old_compose: Collection[str]
+
+    @cached_property
+    def started(self) -> dict[str, dict[str, Started]]:
+        """What each host's services were started with."""
+        return {
+            host: complete_started(
+                self.bundle, state, {n: self._list_followed_ids(n, host) for n in self._list_local(host)}
+            )
+            for host, state in self.states.items()
+        }
+
+    @cached_property
+    def strategies(self) -> dict[str, Strategy]:
+        """That of each service which runs."""
+        running = (name for name in self.hosts if any(state.runs(name) for state in self.states.values()))
+        return {name: choose_strategy(self.bundle, self.states, name) for name in running}
+
+    @cached_property
+    def _jobs(self) -> set[str]:
+        return self.bundle.find_awaited(JOB_CONDITION)
+
+    def _list_local(self, host: str) -> list[str]:
+        return [name for name, hosts in self.hosts.items() if host in hosts]
+
+    def _list_followed(self, name: str, host: str) -> list[tuple[str, str]]:
+        places = {**find_placement(self.states)["services"], **self.hosts}
+        followed = (
+            other for other, needed in self.bundle.services[name].dependencies.items() if needed.restart
+        )
+        return [
+            (at, other)
+            for other in followed
+            for at in ([host] if host in places.get(other, ()) else places.get(other, ()))
+            if at in self.states
+        ]
+
+    def _list_followed_ids(self, name: str, host: str) -> list[str]:
+        return list_container_ids(self.states, self._list_followed(name, host))
+
+    def find_starts(self, affected: Mapping[str, Collection[str]]) -> Starts:
+        """``affected`` has the services that see a changed file, by host."""
+        starts: dict[tuple[str, str], str] = {}
+        returns = self.bundle.name in self.options.targets
+        for name, host in ((name, host) for name, hosts in self.hosts.items() for host in hosts):
+            # An old migration may fail on a newer schema.
+            is_job = name in self._jobs or any(
+                c.has_finished for c in self.states[host].list_containers(name)
+            )
+            if not (returns and is_job) and (reason := self._find_reason(name, host, affected[host], starts)):
+                starts[name, host] = reason
+        for name in sorted(self._jobs & self.hosts.keys()) if starts and not returns else ():
+            for host in self.hosts[name]:
+                starts.setdefault((name, host), "runs with each update")
+        return starts
+
+    def _find_reason(self, name: str, host: str, affected: Collection[str], earlier: Starts) -> str:
+        service, state = self.bundle.services[name], self.states[host]
+        containers, image = state.list_containers(name), self.images.get_image(self.bundle, host, name)
+        if not (last := self.started[host].get(name)):
+            return ADOPTED if containers else "is new here"
+        # A return leaves a service alone that the operator has stopped.
+        must_run = (
+            self.bundle.name not in self.options.targets or name in find_history(self.states)["unfinished"]
+        )
+        is_short = name not in self._jobs and sum(c.is_ready for c in containers) < service.replicas
+        reasons = {
+            "has other data": (host, name) in self.removed or (host, name) in self.data.restarted,
+            "has other settings": (last["settings"], last["content"], last["inputs"])
+            != (service.settings, service.content, state.inputs.get(name, "")),
+            "has other files": name in affected or name in state.record["outdated"],
+            "may have another image": any(
+                (host, used) in self.images.changed for used in (image, *service.volume_images.values())
+            ),
+            "has another image": any(c.image_id != state.get_image(image).id for c in containers),
+            "is to be recreated": name in self.options.forced.get(self.bundle.name, ()),
+            "restarts with a dependency": any(
+                (other, at) in earlier for at, other in self._list_followed(name, host)
+            )
+            or is_replaced(last["follows"], self._list_followed_ids(name, host)),
+            "is not ready": not last["is_ready"]
+            or name in state.record["journal"]
+            or (must_run and is_short),
+        }
+        return next((reason for reason, holds in reasons.items() if holds), "")
+
+    def plan_stages(
+        self, starts: Starts, copy_files: Callable[[str, Collection[str]], Iterable[Step]]
+    ) -> Iterator[Stage]:
+        """Yield the waves of `depends_on`. ``copy_files`` updates what some services mount on a host.
+
+        A new service is awaited at the end, unless others wait for it: it may need a later one to be healthy.
+        """
+        awaited = self.strategies.keys() | self.bundle.find_awaited(JOB_CONDITION, HEALTH_CONDITION)
+        for wave in self.bundle.waves:
+            turns = group_by_key(
+                (turn, (host, name)) for name in wave for turn, host in self._list_turns(name, starts)
+            )
+            for turn, pairs in sorted(turns.items()):
+                steps: list[Step] = []
+                for host, names in group_by_key(pairs).items():
+                    if delay := turn and max(self.bundle.services[name].update.delay for name in names):
+                        steps.append(
+                            Pause(host, "its `update_config` has a delay", self.bundle.remote, delay)
+                        )
+                    steps += (*copy_files(host, names), self._start(host, names, starts))
+                steps += self._await([pair for pair in pairs if pair[1] in awaited], starts)
+                yield Stage(" + ".join(dict.fromkeys(name for _, name in pairs)), tuple(steps))
+        yield Stage(
+            "health", tuple(self._await([(h, name) for name, h in starts if name not in awaited], starts))
+        )
+
+    def _list_turns(self, name: str, starts: Starts) -> list[tuple[int, str]]:
+        """Return the turn of each host. A service that runs is updated host by host, the broken ones
+        first."""
+        service = self.bundle.services[name]
+        hosts = [host for host in self.hosts[name] if (name, host) in starts]
+        if name not in self.strategies or not service.update.parallelism:
+            return [(0, host) for host in hosts]
+        width = max(1, service.update.parallelism // max(1, service.replicas))
+        ranked = sorted(hosts, key=lambda host: self._is_serving(name, host))
+        return [(index // width, host) for index, host in enumerate(ranked)]
+
+    def _is_serving(self, name: str, host: str) -> bool:
+        last = self.states[host].record["started"].get(name)
+        return (not last or last["is_ready"]) and any(
+            c.is_ready for c in self.states[host].list_containers(name)
+        )
+
+    def _start(self, host: str, names: list[str], starts: Starts) -> StartServices:
+        bundle, services, local = self.bundle, self.bundle.services, self._list_local(host)
+        reached = set(names)
+        for name in reversed(local):
+            reached |= services[name].dependencies.keys() & local if name in reached else set()
+        staying = [name for name in names if (host, name) not in self.removed]
+        # Without the option, Compose would run a finished job again, or start what the user has left out.
+        no_deps = host not in self.old_compose or bundle.unselected or self._jobs & reached.difference(names)
+        return StartServices(
+            host,
+            "; ".join(f"{name} {starts[name, host]}" for name in names),
+            bundle.remote,
+            names,
+            self.states[host].list_running(staying),
+            digests={
+                n: (services[n].settings, services[n].content, bundle.digest_variables(n)) for n in names
+            },
+            follows={name: self._list_followed(name, host) for name in names},
+            inputs={name: services[name].input_arguments for name in names},
+            forced=sorted({*names}.intersection(self.options.forced.get(bundle.name, ()))),
+            rollouts=[self._describe_rollout(name, starts) for name in staying if self._rolls(name, host)],
+            data=self.data.list_keys(*names),
+            named=list(self.data.name_volumes(host, names)),
+            deployed=self.deployed,
+            no_deps=bool(no_deps),
+            seconds=self.options.seconds,
+        )
+
+    def _rolls(self, name: str, host: str) -> bool:
+        """Return whether a host replaces a service's containers in steps. Else Compose recreates them all."""
+        state, replicas = self.states[host], self.bundle.services[name].replicas
+        if not (state.runs(name) and replicas) or find_obstacle(self.bundle, self.states, name):
+            return False
+        return self.strategies[name].starts_first or (replicas > 1 and bool(state.list_running([name])[1:]))
+
+    def _describe_rollout(self, name: str, starts: Starts) -> dict[str, object]:
+        service = self.bundle.services[name]
+        return {
+            "service": name,
+            "replicas": service.replicas,
+            "starts_first": self.strategies[name].starts_first,
+            "parallelism": service.update.parallelism,
+            "delay": service.update.delay,
+            "drain": self.options.drain,
+            "has_hooks": service.update.has_stop_hooks,
+            "expectation": self._describe_expectation(name, starts),
+        }
+
+    def _describe_expectation(self, name: str, starts: Starts) -> tuple[str, bool, bool]:
+        """Return the fields of the hosts' `Expectation`."""
+        bundle, has_run = self.bundle, name in self.strategies
+        role = SERVER if has_run or bundle.services[name].ports else ""
+        role = (
+            JOB if name in self._jobs else AWAITED if name in bundle.find_awaited(HEALTH_CONDITION) else role
+        )
+        # A service that has served is no less broken because others can do without it.
+        has_served = any(self._is_serving(name, host) for host in self.states)
+        is_optional = bundle.services[name].update.failure_action == "continue" or (
+            name in bundle.find_optional() and not has_served
+        )
+        # Many services crash until their database is back.
+        writers = {writer for storage in bundle.storage.values() for writer in storage.writers} - {name}
+        may_crash = not has_run or any(other in writers - self._jobs for other, _ in starts)
+        return role, is_optional, may_crash
+
+    def _await(self, pairs: Iterable[tuple[str, str]], starts: Starts) -> Iterator[Step]:
+        for host, names in group_by_key(pairs).items():
+            expectations = {name: self._describe_expectation(name, starts) for name in names}
+            yield AwaitServices(
+                host, "a failure stops the run", self.bundle.remote, expectations, self.options.seconds
+            )

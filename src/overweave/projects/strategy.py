@@ -1,0 +1,111 @@
+"""Decides whether a service's new containers start before its old ones stop."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from overweave.inventory.compose.normalize import index_settings, is_true
+from overweave.inventory.compose.text import ComposeError, get_location
+
+from .facts import States
+from .model import JOB_CONDITION, Bundle, UpdateConfig
+
+START_FIRST, STOP_FIRST = "start-first", "stop-first"
+UNIT_SECONDS = {"us": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
+DURATION = re.compile(r"(\d{1,9}(?:\.\d+)?)(us|ms|s|m|h)")
+VALUES = {
+    "order": f"|{START_FIRST}|{STOP_FIRST}",
+    "parallelism": r"|\d{1,6}",
+    "delay": f"|0|(?:{DURATION.pattern})+",
+    "failure_action": "|rollback|pause|continue",
+}
+
+
+class Strategy(NamedTuple):
+    """``why`` is the reason for which a service stops first."""
+
+    order: str
+    why: str = ""
+
+    @property
+    def starts_first(self) -> bool:
+        return self.order == START_FIRST
+
+
+def read_update_config(name: str, body: Mapping[str, Any]) -> UpdateConfig:
+    """Return what a service's definition says about its updates. Raises `ComposeError`."""
+    written = index_settings(index_settings(body.get("deploy")).get("update_config"))
+    words = {key: str(written.get(key) or "") for key in VALUES}
+    for key in (key for key, pattern in VALUES.items() if not re.fullmatch(pattern, words[key])):
+        raise ComposeError(
+            f"{get_location(written[key], '')}: service {name} has no valid `{key}` in its `update_config`",
+            hint="as in {order: start-first, parallelism: 2, delay: 10s, failure_action: pause}",
+        )
+    check = index_settings(body.get("healthcheck"))
+    test = check.get("test")
+    is_disabled = is_true(check.get("disable")) or (isinstance(test, list) and test[-1:] == ["NONE"])
+    return UpdateConfig(
+        order=words["order"],
+        parallelism=int(words["parallelism"] or 1),
+        delay=sum(float(number) * UNIT_SECONDS[unit] for number, unit in DURATION.findall(words["delay"])),
+        failure_action=words["failure_action"],
+        has_health_check=False if is_disabled else True if test else None,
+        has_stop_hooks=bool(body.get("pre_stop")),
+        has_devices=bool(body.get("devices") or body.get("gpus")),
+        obstacle=_find_written_obstacle(body),
+    )
+
+
+def _find_written_obstacle(body: Mapping[str, Any]) -> str:
+    endpoints = [index_settings(endpoint) for endpoint in (body.get("networks") or {}).values()]
+    mode = str(body.get("network_mode") or "")
+    obstacles = {
+        "it has a `container_name`": body.get("container_name"),
+        "it has a fixed MAC address": any(part.get("mac_address") for part in (body, *endpoints)),
+        "it is in its host's network": mode == "host",
+        "it is in another container's network": mode.startswith(("service:", "container:")),
+        "it has a `pre_start` hook": body.get("pre_start"),
+    }
+    return next((obstacle for obstacle, holds in obstacles.items() if holds), "")
+
+
+def find_obstacle(bundle: Bundle, states: States, name: str) -> str:
+    """Return why a service can't have a further container beside an old one; "" if it can."""
+    service = bundle.services[name]
+    has_anonymous = any(
+        key.startswith(f"anonymous:{name}:") and data.users
+        for state in states.values()
+        for key, data in state.data.items()
+    )
+    obstacles = {
+        "it is a job": name in bundle.find_awaited(JOB_CONDITION),
+        "it publishes a fixed port": service.ports,
+        "it has a fixed address": service.has_fixed_address,
+        "another service has its namespace or its volumes": name in bundle.owners,
+        "it has an anonymous volume": has_anonymous,
+    }
+    return next((obstacle for obstacle, holds in obstacles.items() if holds), service.update.obstacle)
+
+
+def choose_strategy(bundle: Bundle, states: States, name: str) -> Strategy:
+    """Return how a running service is updated."""
+    update = bundle.services[name].update
+    if obstacle := find_obstacle(bundle, states, name):
+        return Strategy(STOP_FIRST, obstacle)
+    if update.order:
+        return Strategy(update.order, "" if update.order == START_FIRST else "its `update_config` says so")
+    running = [c for state in states.values() for c in state.list_containers(name) if c.is_running]
+    is_checked = update.has_health_check
+    if is_checked is None:
+        is_checked = any("health" in container.status for container in running)
+    doubts = {
+        "it has data": any(name in storage.writers for storage in bundle.storage.values())
+        or any(container.has_volume for container in running),
+        "it has a device": update.has_devices,
+        "it has no health check": not is_checked,
+        "it listens on no port": not any(name in state.listening for state in states.values()),
+    }
+    doubt = next((doubt for doubt, holds in doubts.items() if holds), "")
+    return Strategy(STOP_FIRST if doubt else START_FIRST, doubt)

@@ -1,0 +1,126 @@
+"""How a service is updated, where a rollback leads, and what a saved release may name."""
+
+import time
+from dataclasses import replace
+
+import pytest
+from tests.unit.inventory.test_compose import MAIN, write_files
+from tests.unit.projects.test_up_plan import make_host, read_files
+
+from overweave.agent.model.releases import Version, make_empty_history
+from overweave.agent.runtime import serving
+from overweave.core.errors import Refused, UsageError
+from overweave.projects.local_files import SavedFiles
+from overweave.projects.options import UpOptions
+from overweave.projects.plan import FileChanges, ProjectPlanner, Surroundings
+from overweave.projects.read import Reading, read_bundle
+from overweave.projects.releases.history import Author, add_release, choose_target
+from overweave.projects.strategy import choose_strategy
+
+CHECK = "healthcheck: {test: x}"
+FIRST = "deploy: {update_config: {order: start-first}}"
+
+
+@pytest.mark.parametrize(
+    ("settings", "listens", "why"),
+    [
+        (CHECK, True, ""),
+        (f"{CHECK}, ports: [80], volumes: ['./conf:/conf']", True, ""),
+        (CHECK, False, "it listens on no port"),
+        ("healthcheck: {test: [NONE]}", True, "it has no health check"),
+        (f"{CHECK}, volumes: ['data:/d']", True, "it has data"),
+        (f"{CHECK}, deploy: {{update_config: {{order: stop-first}}}}", True, "its `update_config` says so"),
+        (f"{FIRST}, volumes: ['data:/d']", False, ""),
+        (f"{FIRST}, ports: ['80:80']", True, "it publishes a fixed port"),
+        (f"{FIRST}, container_name: web", True, "it has a `container_name`"),
+        (f"{FIRST}, network_mode: host", True, "it is in its host's network"),
+    ],
+)
+def test_service_starts_first_unless_something_speaks_against_two_copies(tmp_path, settings, listens, why):
+    files = {MAIN: f"services: {{web: {{image: x, {settings}}}}}\nvolumes: {{data: }}", "conf": "text"}
+    states = {"a": replace(make_host("web"), listening=["web"] * listens)}
+    strategy = choose_strategy(read_files(tmp_path, files), states, "web")
+    assert (strategy.starts_first, strategy.why) == (not why, why)
+
+
+@pytest.mark.parametrize(
+    ("config", "turns"),
+    [
+        ("{}", ["a", "b", "c"]),
+        ("{parallelism: 2, delay: 1m30s}", ["a b", "90 s c"]),
+        ("{parallelism: 0}", ["a b c"]),
+    ],
+)
+def test_update_config_says_how_many_hosts_are_updated_at_once(tmp_path, config, turns):
+    bundle = read_files(
+        tmp_path, {MAIN: f"services: {{web: {{image: x, deploy: {{update_config: {config}}}}}}}"}
+    )
+    states = {host: make_host("web") for host in "abc"}
+    plan = ProjectPlanner(bundle, states, {}, UpOptions(), Surroundings()).plan_project(
+        dict.fromkeys(states, FileChanges())
+    )
+    stages = (stage.steps for stage in plan.changes.stages if stage.title == "web")
+    words = ([step.host if step.restarts else str(step)[5:] for step in steps] for steps in stages)
+    assert [" ".join(word for word in found if word != "for web") for found in words] == turns
+
+
+def make_history(*releases):
+    """Each release gives a version for web and for db, such as "ab"."""
+    history = make_empty_history()
+    for letters in releases:
+        versions = {
+            name: Version(snapshot=0, settings=letter, files="", images={}, names=[], hosts=[])
+            for name, letter in zip(("web", "db"), letters, strict=False)
+        }
+        history = add_release(history, versions, Author(0, ""))
+    return history
+
+
+def test_history_keeps_three_releases_and_makes_none_without_a_change():
+    history = make_history("aa", "ba", "ba", "bb", "cb")
+    assert {r["number"]: r["changes"] for r in history["releases"]} == {
+        2: {"web": "settings"},
+        3: {"db": "settings"},
+        4: {"web": "settings"},
+    }
+
+
+def test_rollback_leads_to_the_release_before_or_a_service_to_its_version_before():
+    history = make_history("a", "ba", "bb")
+    assert choose_target("shop", history, (), 0).number == 2
+    assert choose_target("shop", history | {"current": 2}, (), 0)[::2] == (1, {"db"})
+    assert choose_target("shop", history, ["web"], 0).versions["web"]["settings"] == "a"
+    assert choose_target("shop", history | {"unfinished": ["web"]}, (), 0).number == 3
+    with pytest.raises(Refused, match="no earlier release"):
+        choose_target("shop", history | {"current": 1}, (), 0)
+
+
+def test_named_service_brings_what_it_needs_and_leaves_the_others_unread(tmp_path):
+    services = """services:
+      web: {image: x, depends_on: [db]}
+      db: {image: x}
+      sidecar: {image: x, network_mode: "service:db"}
+      other: {image: x, env_file: absent}
+    """
+    bundle = read_bundle(write_files(tmp_path, {MAIN: services}), ["a"], Reading(services=["web"]))
+    assert ([*bundle.services], bundle.unselected) == (["web", "db", "sidecar"], ["other"])
+
+
+@pytest.mark.parametrize("path", ["../../private", "./link"])
+def test_saved_release_can_name_no_file_of_this_machine(tmp_path, path):
+    source = write_files(tmp_path / "saved", {MAIN: f"services: {{a: {{image: x, volumes: ['{path}:/a']}}}}"})
+    (tmp_path / "private").write_text("key")
+    (source.file.parent / "link").symlink_to(tmp_path / "private")
+    with pytest.raises(UsageError, match="which is outside it"):
+        read_bundle(source, ["a"], Reading(saved=SavedFiles(tmp_path / "saved", {})))
+
+
+def test_container_is_withdrawn_while_it_stops_or_has_a_mark_that_has_not_expired(tmp_path, monkeypatch):
+    monkeypatch.setattr(serving, "HIDDEN_FILE", str(tmp_path / "hidden"))
+    withdrawals = serving.Withdrawals()
+    withdrawals.note_signal("stopping", 1, 15, 15, 60)
+    withdrawals.note_signal("reloading", 1, 1, 15, 60)
+    for seconds, expected in ((60, ["stopping", "new"]), (-time.monotonic(), ["stopping"])):
+        serving.hide_containers(["new"], seconds)
+        assert withdrawals.refresh()
+        assert [key for key in ("stopping", "reloading", "new") if withdrawals.includes(key, 1)] == expected
