@@ -129,6 +129,8 @@ def test_services_that_stop_first_are_restored_unless_they_have_data(hosts):
     shop.on(1, "docker compose up -d db; docker compose up -d --no-deps --no-recreate web")
     assert shop.list_containers()["db@1"] == before["db@1"]
     assert shop.on(1, "curl -s 127.0.0.1:8090") == "1"
+    assert "db stays at the new version" in shop.up().said
+    assert shop.list_containers()["db@1"] == before["db@1"]
     assert "an update of db in project shop is half done" in shop.fab("check").out
 
     with shop.expect_restarts("db@1"):
@@ -228,6 +230,7 @@ services:
     restart: always
     command: sh -c 'echo $V > /tmp/index.html; until [ -e /gate/$V ]; do sleep 0.1; done; httpd -fh /tmp'
     healthcheck: {test: wget -qO- 127.0.0.1, interval: 1s, retries: 300}
+    environment: [V]
     volumes: ["/srv/gate:/gate:ro"]
     deploy: {update_config: {failure_action: "${ACTION:-rollback}"}}
   client: {<<: *server, command: sleep 1d, restart: always}

@@ -79,7 +79,7 @@ services:
 
 
 def test_images_are_those_that_compose_builds(hosts):
-    twins, url = Twins(hosts, "builds"), serve_context(hosts, 1)
+    twins, url = Twins(hosts, "builds", ignores_events=hosts.is_old), serve_context(hosts, 1)
     twins.write({name: text.replace("URL", url) for name, text in BUILDS.items()})
     if not (OTHER_COMPOSE and BUILDX):
         # Compose 2 without buildx can't build from the URL of an archive.
@@ -225,13 +225,13 @@ services:
 
 
 def test_dependencies_jobs_and_restarts_behave_as_in_compose(hosts):
-    twins, jobs = Twins(hosts, "order"), dict.fromkeys(("migrate", "seed", "broken"), "restarted")
+    twins, jobs = (
+        Twins(hosts, "order", ignores_events=hosts.is_old),
+        dict.fromkeys(("migrate", "seed", "broken"), "restarted"),
+    )
     twins.write({"compose.yaml": ORDER, ".env": "DB=1\nAPI=1\n"})
     twins.compare(*twins.place(api=2, linked=2, tolerant=2, seed=2))
     assert "service sick of project order is unhealthy" in twins.last.out
-    if hosts.is_old:
-        # It recreates all that depends on a recreated service. `up` does as later versions do, on every host.
-        twins.ignores_events = True
     twins.write({".env": "DB=2\nAPI=1\n"})
     restarted, created = dict.fromkeys(("api", "linked"), "restarted"), ("db", "sidecar", "borrower")
     assert twins.compare() == jobs | restarted | dict.fromkeys(created, "created")

@@ -44,6 +44,7 @@ class Twins(Project):
 
     seen: dict = field(default_factory=dict)
     ignores_events: bool = False
+    """Compose 2.26 recreates dependants that later versions leave alone. `up` does as those do."""
 
     @property
     def hosts(self):

@@ -85,15 +85,21 @@ class StartPlanner:
         returns = self.bundle.name in self.options.targets
         for name, host in ((name, host) for name, hosts in self.hosts.items() for host in hosts):
             # An old migration may fail on a newer schema.
-            is_job = name in self._jobs or any(
-                c.has_finished for c in self.states[host].list_containers(name)
-            )
-            if not (returns and is_job) and (reason := self._find_reason(name, host, affected[host], starts)):
+            if returns and self._is_job(name, host):
+                continue
+            if reason := self._find_reason(name, host, affected[host], starts):
                 starts[name, host] = reason
         for name in sorted(self._jobs & self.hosts.keys()) if starts and not returns else ():
             for host in self.hosts[name]:
                 starts.setdefault((name, host), "runs with each update")
         return starts
+
+    def _is_job(self, name: str, host: str) -> bool:
+        """Return whether a service that returns to an earlier version is one that ends by itself."""
+        version, state = self.options.targets[self.bundle.name].versions[name], self.states[host]
+        last = state.record["started"].get(name)
+        has_finished = last and last["is_ready"] and any(c.has_finished for c in state.list_containers(name))
+        return bool(name in self._jobs or has_finished or (version["has_ended"] and not state.runs(name)))
 
     def _find_reason(self, name: str, host: str, affected: Collection[str], earlier: Starts) -> str:
         service, state = self.bundle.services[name], self.states[host]

@@ -69,7 +69,9 @@ def make_history(*releases):
     history = make_empty_history()
     for letters in releases:
         versions = {
-            name: Version(snapshot=0, settings=letter, files="", images={}, names=[], hosts=[])
+            name: Version(
+                snapshot=0, settings=letter, files="", images={}, names=[], hosts=[], has_ended=False
+            )
             for name, letter in zip(("web", "db"), letters, strict=False)
         }
         history = add_release(history, versions, Author(0, ""))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TypedDict
 
 KEPT_RELEASES = 3
+TAG_REPOSITORY = "overweave-releases"
 
 
 class Version(TypedDict):
@@ -15,6 +16,7 @@ class Version(TypedDict):
     - ``images``: their `HostImage.content` for each architecture. Its own is under "", and a volume's under
       that image's name.
     - ``names``: the names of all images that the project used then.
+    - ``has_ended``: it had containers, and none of them ran any more, as after a job.
     """
 
     snapshot: int
@@ -23,6 +25,7 @@ class Version(TypedDict):
     images: dict[str, list[str]]
     names: list[str]
     hosts: list[str]
+    has_ended: bool
 
 
 class Release(TypedDict):
@@ -65,4 +68,4 @@ def list_versions(history: History) -> list[Version]:
 
 def make_release_tag(project: str, content: str) -> str:
     """Return the name that keeps an image of a release from being pruned or dropped."""
-    return f"overweave-releases:{project[:100]}.{content[-12:]}"
+    return f"{TAG_REPOSITORY}:{project[:100]}.{content[-12:]}"

@@ -5,7 +5,13 @@ from __future__ import annotations
 import shutil
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.releases import History, list_versions, make_empty_history, make_release_tag
+from overweave.agent.model.releases import (
+    TAG_REPOSITORY,
+    History,
+    list_versions,
+    make_empty_history,
+    make_release_tag,
+)
 
 from .images import inspect_image
 from .project import HostProject, run_program
@@ -53,18 +59,22 @@ def _tag_images(project: HostProject, names: Iterable[str]) -> set[str]:
 
 def _prune_images(project: HostProject, contents: set[str], names: set[str]) -> None:
     """Take our tags from the images that have none of these contents, except for the ``names``. Docker then
-    deletes an image that we have built or copied, unless it has another name or a container."""
+    deletes an image that we have built or copied, unless it has another name, or others use it."""
     record, entries = project.record, project.engine.get("/images/json")
     names = names | {tag for _, tag in record["kept_images"].values()}
     own = record["own_images"] = {
         e["Id"]: record["own_images"][e["Id"]] for e in entries if e["Id"] in record["own_images"]
     }
+    in_use = {entry["ImageID"] for entry in project.engine.get("/containers/json?all=1")}
     for entry in entries:
         key, tags = entry["Id"], [tag for tag in entry["RepoTags"] or () if not tag.startswith("<none>")]
         ours = [tag for tag in tags if _is_our_tag(project, tag) and tag not in names]
         if not (ours or key in own) or inspect_image(project, key).content in contents:
             continue
-        if key in own:
+        is_shared = key in in_use or any(
+            tag.startswith(f"{TAG_REPOSITORY}:") and tag not in ours for tag in tags
+        )
+        if key in own and not is_shared:
             ours += (n for n in own[key] if n not in (*names, *ours) and inspect_image(project, n).id == key)
             if ours or not tags:
                 run_program("", "docker", "rmi", *(ours or [key]))

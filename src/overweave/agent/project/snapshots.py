@@ -110,6 +110,7 @@ def _describe_version(project: HostProject, service: str, images: list[str]) -> 
     return {
         "settings": hashlib.sha256((last["settings"] + last["content"]).encode()).hexdigest(),
         "files": hashlib.sha256(json.dumps(files).encode()).hexdigest(),
+        "has_ended": {entry["State"] for entry in entries} == {"exited"},
         "images": {key: inspect_image(project, name).content for key, name in named.items()},
     }
 

@@ -27,9 +27,14 @@ def survey_project(session: Session, project: str, hosts: Collection[str]) -> St
 
 
 def list_stateful(states: States) -> set[str]:
-    """Return the services that can write to a volume or a folder."""
-    with_volume = {c.service for state in states.values() for c in state.containers if c.has_volume}
-    return with_volume.union(find_placement(states)["stateful"])
+    """Return the services that have a container which can write to a volume or a folder."""
+    writers = find_placement(states)["stateful"]
+    return {
+        c.service
+        for state in states.values()
+        for c in state.containers
+        if c.has_volume or c.service in writers
+    }
 
 
 def iter_return_plans(
@@ -53,8 +58,8 @@ def iter_return_plans(
     ]
     for number in needed:
         names, is_last = groups[number], number == needed[-1]
-        removed = {*target.removed} - list_stateful(states) if is_last else set()
-        others = sorted({*placed, *target.versions} - {*names, *removed})
+        removed = {*target.removed} if is_last else set()
+        others = sorted({*placed, *target.versions} - {*names} - (removed - list_stateful(states)))
         places = {name: target.versions[name]["hosts"] for name in names if name not in placed}
         places |= {name: list(hosts) for name, hosts in wishes.items() if name in names}
         session.progress("", Activity(f"reading what the hosts have kept of {project}"))
@@ -120,13 +125,18 @@ def _undo_release(
     }
     if any(services[n].update.failure_action == "pause" for n in failing & services.keys()):
         return [f"{name} stays as it is, as `failure_action: pause` says; {way_back}"]
-    left = sorted(n for n in list_stateful(states) & services.keys() if _is_replaced(n, before, states))
+    # An earlier run that has failed may have replaced some, too.
+    replaced = {
+        *find_history(before)["unfinished"],
+        *(n for n in services if _is_replaced(n, before, states)),
+    }
+    left = sorted(list_stateful(states) & services.keys() & replaced)
     versions = {n: version for n, version in history["running"].items() if n in services and n not in left}
     lines = [f"{name} is back at release {history['current']}{', except for this:' if left else ''}"]
     if versions:
         announce()
         former = find_placement(before)
-        removed = services.keys() - history["running"].keys() - former["services"].keys()
+        removed = services.keys() - history["running"].keys() - {*former["services"], *left}
         wishes = {n: hosts for n, hosts in former["services"].items() if n in versions}
         undoing = UpOptions(
             options.choices, seconds=options.seconds, drain=options.drain, time=options.time, undoes=True

@@ -54,6 +54,7 @@ class ReleaseStep(ProjectStep):
                     images={},
                     names=list(subjects.names),
                     hosts=[],
+                    has_ended=parts["has_ended"],
                 )
                 version = versions.setdefault(name, first)
                 version["hosts"].append(host)
@@ -122,9 +123,8 @@ class EndRelease(ReleaseStep):
         else:
             author = self.author._replace(commit=_describe_commit(self.folder))
             history = add_release(history, others | versions, author)
-        history["unfinished"] = [
-            n for n in history["unfinished"] if n in self.placed and n not in self.subjects.hosts
-        ]
+        finished = {*self.subjects.hosts, *(self.target.removed if self.target else ())}
+        history["unfinished"] = sorted({*history["unfinished"]}.intersection(self.placed) - finished)
         self._write_history(context, history, prunes=True)
 
 
