@@ -160,15 +160,16 @@ def test_project_starts_in_order_and_updates_only_what_changed(hosts_and_backend
         assert "docker login" in shop.up(**SHELL).said
 
     shop.write({"compose.yaml": SHOP, "start": "echo refused $(cat /run/secrets/key); exit 3"})
-    with shop.expect_restarts("api@1"):
+    with shop.expect_restarts("migrate@1", "api@1", "web@1"):
         failed = shop.up(**SHELL)
         assert "service api has exited with code 3:\n    refused [redacted]" in failed.said
-    assert shop.on(2, "cat start") == START
+    assert [shop.on(number, "cat start") for number in (1, 2)] == [START] * 2
     printed = "".join(
         (first.out, first.err, failed.err, *(path.read_text() for path in bed.home.rglob("*.log")))
     )
     assert [secret for secret in (PASSWORD, KEY) if secret in printed] == []
 
+    shop.on(1, "docker stop shop-api-1")
     shop.on(2, "docker compose -f compose.yaml up -d db")
     assert list_errors(shop.fab("check", "--json")) == ["placement.missing", "placement.stray"]
     for number, check in ((1, "placement.missing"), (2, "placement.stray")):
@@ -178,7 +179,7 @@ def test_project_starts_in_order_and_updates_only_what_changed(hosts_and_backend
     shop.on(1, "docker exec shop-web-1 sh -c 'echo written > /www/seed; touch /www/upload'")
     shop.write({"start": START, "www/index.html": "two", "www/seed": "other"})
     (shop.folder / "www/old").unlink()
-    with shop.expect_restarts("api@1", "web@1"):
+    with shop.expect_restarts("migrate@1", "api@1", "web@1"):
         assert "keeps what was written there" in shop.up(**SHELL).ok().out
     assert shop.on(1, "cd www; echo *; cat *") == "index.html old seed upload\ntwowritten\n"
 

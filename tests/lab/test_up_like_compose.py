@@ -42,7 +42,8 @@ def serve_context(bed, version):
         printf 'FROM {bed.image}\\nCOPY version /app/\\n' > Dockerfile; tar cf ../c.tar *
         # Builders tell versions apart by their time, which has whole seconds.
         touch -d 2020-01-0{version} ../c.tar ../version
-        [ {version} != 1 ] || busybox httpd -p 8000 -h /srv/www
+        [ {version} != 1 ] || systemd-run python3 -m http.server -d /srv/www 8000
+        until curl -s 127.0.0.1:8000; do sleep 0.1; done
     """
     bed.do("host3", script)
     return f"http://{bed.hosts[2].address}:8000"
@@ -86,6 +87,8 @@ def test_images_are_those_that_compose_builds(hosts):
         twins.write(
             {"compose.override.yaml": "services: {remote: {build: {context: docker, dockerfile: download}}}"}
         )
+    # Otherwise, Compose would learn only in its second run which image a further tag names.
+    twins.run_compose("build php staged")
     twins.compare(*twins.place(php=12, worker=2, tagged=2, remote=12))
     twins.write({"php/src/cache/a": "2", "php/A.md": "2"})
     assert twins.compare() == {}

@@ -111,15 +111,17 @@ class StartPlanner:
             self.bundle.name not in self.options.targets or name in find_history(self.states)["unfinished"]
         )
         is_short = name not in self._jobs and sum(c.is_ready for c in containers) < service.replicas
+        # A tag may only go back to the image that the containers have.
+        is_back = {c.image_content for c in containers} == {self.images.expected.get((host, image))}
+        images = [*service.volume_images.values(), *[image] * (not is_back)]
         reasons = {
             "has other data": (host, name) in self.removed or (host, name) in self.data.restarted,
             "has other settings": (last["settings"], last["content"], last["inputs"])
             != (service.settings, service.content, state.inputs.get(name, "")),
             "has other files": name in affected or name in state.record["outdated"],
-            "may have another image": any(
-                (host, used) in self.images.changed for used in (image, *service.volume_images.values())
-            ),
-            "has another image": any(c.image_id != state.get_image(image).id for c in containers),
+            "may have another image": any((host, used) in self.images.changed for used in images),
+            "has another image": not is_back
+            and any(c.image_id != state.get_image(image).id for c in containers),
             "is to be recreated": name in self.options.forced.get(self.bundle.name, ()),
             "restarts with a dependency": any(
                 (other, at) in earlier for at, other in self._list_followed(name, host)

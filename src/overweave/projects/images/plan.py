@@ -32,7 +32,8 @@ class ImagePlan:
     """What happens to a project's images.
 
     - ``tags``: each host's `ProjectRecord.kept_images`.
-    - ``changed``: each host and name that may get another image.
+    - ``changed``: each host and name that may get another image; ``expected`` has its content if that is
+      known.
     - ``moved_tags``: by name, the hosts on which it has meant something that we did not build.
     - ``builds``: what each host may have to build.
     """
@@ -40,6 +41,7 @@ class ImagePlan:
     tags: dict[str, dict[str, list[str]]]
     stages: list[Stage] = field(default_factory=list)
     changed: set[tuple[str, str]] = field(default_factory=set)
+    expected: dict[tuple[str, str], str] = field(default_factory=dict)
     moved_tags: dict[str, list[str]] = field(default_factory=dict)
     builds: dict[str, list[Build]] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
@@ -280,6 +282,7 @@ class ImagePlanner:
             # This comes first: a pull could make the source's store drop the image.
             self._rounds.setdefault(-1, _Round()).copies.setdefault((host, tag), step)
             self._plan.changed.add((host, tag))
+            self._plan.expected[host, tag] = source.image.content
 
     def _list_built(self, key: Key, digest: str = "") -> list[str]:
         """Return the hosts on which a name means our build, of any sources or of those with this digest."""
