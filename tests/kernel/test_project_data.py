@@ -289,3 +289,11 @@ def test_pruning_removes_outdated_copies_and_no_changed_one(shop):
 def test_empty_volume_of_an_interrupted_move_is_not_taken_for_the_anonymous_data(shop):
     shop.start("").interrupt("--place=db=b --move-data", "copy and verify", 4)
     assert "would stay behind on c" in shop.refuse()
+
+
+def test_move_does_not_stop_a_service_that_mounts_only_shipped_files_read_only(shop):
+    (shop.folder / "conf").mkdir(parents=True)
+    (shop.folder / "conf/settings").write_text("text")
+    write_project(shop.folder, mount="./conf:/conf:ro", image="web")
+    shop.up("--place=db=c")
+    assert not shop.plan("--place=db=b --move-data").projects[0].moving

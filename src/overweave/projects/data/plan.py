@@ -89,7 +89,10 @@ def plan_data(
     decisions = []
     for case in finder.list_cases():
         is_settled = removes_orphans and case.situation is Situation.RENAMED_SERVICE
-        decisions.append((case, {} if is_settled else case.decide(choices.list_answers(case.services))))
+        # A move stops the service. What is empty and read-only will still be empty then.
+        is_idle = case.situation is Situation.FINE and not finder.storage[case.key].is_writable
+        answers = () if is_idle else choices.list_answers(case.services)
+        decisions.append((case, {} if is_settled else case.decide(answers)))
     refused = (case for case, actions in decisions if actions is None)
     raise_refusals([*_list_conflicts(states, choices), *make_refusals(refused, choices, places)])
 
