@@ -94,6 +94,7 @@ def test_images_are_those_that_compose_builds(hosts):
     assert twins.compare() == {}
     twins.write({"php/src/Cache/Store.php": "2", ".env": "FLAVOUR=hot\n"})
     serve_context(hosts, 2)
+    twins.run_compose("build php staged")
     assert twins.compare().keys() == {"php", "worker", "inline", "staged", "tagged", "remote", "download"}
 
 
