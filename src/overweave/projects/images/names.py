@@ -54,5 +54,6 @@ def read_pull_policy(name: str, service: Mapping[str, Any], builds: bool | None)
         # No registry has the name that Compose makes up.
         return PullPolicy("never")
     if word.startswith("every_"):
-        return PullPolicy("missing", sum(int(n) * UNIT_SECONDS[u] for n, u in re.findall(r"(\d+)(\D)", word)))
+        parts = re.findall(r"(\d{1,9})([smhdw])", word)
+        return PullPolicy("missing", sum(int(number) * UNIT_SECONDS[unit] for number, unit in parts))
     return PullPolicy(word, 0 if word == "always" else math.inf)

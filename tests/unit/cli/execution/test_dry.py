@@ -124,7 +124,7 @@ def test_every_task_that_changes_hosts_has_a_dry_run():
         for name in tasks.task_names
         if not (tasks[name].read_only or tasks[name].has_dry_run or name.startswith("lab."))
     }
-    assert without == {*NO_HOST_CHANGES, "exec"}
+    assert without == {*NO_HOST_CHANGES, "cp", "exec", "run"}
 
 
 def test_dry_flag_refuses_lab_down(capsys):

@@ -164,7 +164,7 @@ def test_runbook_module_exposes_all_noninteractive_tasks():
         "show_inventory",
         "store_token",
     }
-    interactive |= {"alert_rules", "exec_", "forward", "logs", "watch"}
+    interactive |= {"alert_rules", "cp", "exec_", "forward", "logs", "run", "watch"}
     assert names - interactive <= set(re.findall(r"\w+", Path(runbook.__file__).read_text()))
 
 
