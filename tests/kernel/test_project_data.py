@@ -9,6 +9,7 @@ from tests.kernel.project_fleet.history import write_project
 from overweave.agent.project.frames import DATA
 from overweave.core.errors import Interrupted, OverweaveError
 from overweave.projects.data.listing import plan_pruning
+from overweave.projects.facts import find_placement, survey_fleet
 
 pytestmark = pytest.mark.kernel
 
@@ -297,3 +298,31 @@ def test_move_does_not_stop_a_service_that_mounts_only_shipped_files_read_only(s
     write_project(shop.folder, mount="./conf:/conf:ro", image="web")
     shop.up("--place=db=c")
     assert not shop.plan("--place=db=b --move-data").projects[0].moving
+
+
+def read_placement(host):
+    projects, _ = survey_fleet(tool.open_session([host]))
+    return find_placement(projects["shop"])
+
+
+def test_skipped_replica_keeps_its_place_and_its_data_until_it_catches_up(shop):
+    shop.start().up("--place=db=b,c --start-empty=db")
+    write_project(shop.folder, mount="data:/data", environment={"NEW": "1"})
+    shop.up(hosts=[shop.a, shop.b], away=["c"])
+    placement = read_placement(shop.a)
+    assert (placement["services"]["db"], placement["data"]["volume:shop_data"]["hosts"]) == (["b", "c"],) * 2
+    assert (placement["behind"], placement["abandoned"]) == ({"db": ["c"]}, {})
+    shop.up()
+    assert (read_placement(shop.c)["behind"], shop.list_databases()) == ({}, {"b": [], "c": ["row"]})
+
+
+def test_database_leaves_a_skipped_host_only_when_asked_and_is_remembered_there(shop):
+    others = {"hosts": [shop.a, shop.b], "away": ["c"]}
+    with pytest.raises(OverweaveError, match="--start-empty db"):
+        shop.start().plan("--place=db=b", **others)
+    shop.up("--place=db=b --leave-data", **others)
+    assert read_placement(shop.a)["abandoned"] == {"db": ["c"]}
+    shop.up()
+    assert read_placement(shop.a)["abandoned"] == {"db": ["c"]}, "the run has not seen it gone"
+    shop.up()
+    assert (read_placement(shop.a)["abandoned"], shop.list_databases()) == ({}, {"b": []})

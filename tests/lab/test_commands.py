@@ -34,6 +34,7 @@ TASKS = (
     "destroy-overlay",
     "doctor",
     "down",
+    "drain",
     "exec",
     "flows",
     "forward",

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from .commands.check import check
     from .commands.destroy import destroy_overlay
     from .commands.doctor import doctor, repair
+    from .commands.drain import drain
     from .commands.engines import one_by_one, outcome, restart_engines, show, upgrade_engines
     from .commands.flows import flows
     from .commands.hosts import add_host, remove_host, replace_host

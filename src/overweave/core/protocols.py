@@ -167,8 +167,9 @@ class Engine(EngineReader, Protocol):
     def restart_container(self, name: str) -> None:
         """Stop and start a container in one request, so that an interruption can't leave it stopped."""
 
-    def remove_container(self, name: str) -> None:
-        """Kill a container and remove it with its anonymous volumes. No error if it is already gone."""
+    def remove_container(self, name: str, *, keeps_volumes: bool = False) -> None:
+        """Kill a container, and remove it with its anonymous volumes unless it ``keeps_volumes``. No error if
+        it is already gone."""
 
     def end_container(self, name: str) -> None:
         """Kill a container that was started with ``--rm``, and wait until Docker has removed it."""

@@ -38,6 +38,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import LeaveSwarm, Plan, RemoveNetwork, RestartEngine, Step, abbreviate_names
 
 from .membership import plan_remove_traces
+from .projects import advise_teardown
 
 DETACH_STORE_COMMAND = (
     f"rm {DROP_IN_FOLDER}/*-overweave.conf; systemctl daemon-reload; systemctl restart docker"
@@ -86,6 +87,7 @@ def make_teardown(session: Session, facts: FleetFacts, *, alone: bool = False) -
     try:
         return _build_teardown_plan(session, facts, alone=alone)
     except (Refused, FleetError) as e:
+        e.also += advise_teardown(facts)
         if not alone and (dead := find_unnamed_members(facts)):
             e.also.append(format_dead_hosts_hint(session.fleet.network.name, list(dead), session.fleet.names))
         raise

@@ -10,20 +10,21 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial
 
-from overweave.core.errors import Refused, raise_refusals
+from overweave.core.errors import FleetError, Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Host
 from overweave.networks.declared.plan import has_declared_networks, plan_departing_host_cleanup
 from overweave.overlay import changes, deploy
 from overweave.overlay.converge import converge
 from overweave.overlay.doctor import repair
-from overweave.overlay.doctor.examine import gather_live
+from overweave.overlay.doctor.examine import examine, gather_live
 from overweave.overlay.engines import python
 from overweave.overlay.firewall import plans as firewall
 from overweave.overlay.fleet_networks import list_anchored_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.open_firewalls import gather_firewall_rules
+from overweave.overlay.planning.abandoned import plan_old_copy_removal
 from overweave.overlay.planning.leaving import LEAVE_REASON
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.proof_record import find_unproven_networks
@@ -38,6 +39,7 @@ from overweave.remote.facts.live import Live
 from overweave.remote.steps import Plan, Stage
 
 from .deployment import deploy_all_networks
+from .projects import list_abandoned_hosts, require_empty_host
 
 MAX_REMOVAL_ROUNDS = 4
 """How many plans may follow each other until no host knows the removed one: a late packet can bring FDB
@@ -83,14 +85,42 @@ def add_hosts(
 ) -> MembershipChange:
     """Deploy the network to the named hosts only, then test connectivity between all hosts. A fault of
     another host is only a warning."""
-    deployment = deploy_all_networks(
-        session, about=names, before=before_apply, replace_network=replace_network
-    ).whole
+    deploy_hosts = partial(
+        deploy_all_networks, session, about=names, before=before_apply, replace_network=replace_network
+    )
+    try:
+        deployment = deploy_hosts().whole
+    except (Refused, FleetError):
+        if not (readmitted := _readmit_hosts(session, names, before_apply)):
+            raise
+        deployment = deploy_hosts().whole
+        deployment = replace(deployment, plan=Plan(readmitted.stages + deployment.plan.stages))
     if deployment.plan:
         # An engine writes no FDB entry for a new container if it still remembers an earlier one with the same
         # address and VTEP, even one on another machine (measured). The first packets hide that.
         repair.repair_entries(session, changes.step_context(session))
     return MembershipChange(deployment.plan, deployment.done, "", deployment.matrix)
+
+
+def _readmit_hosts(session: Session, names: Collection[str], before_apply: BeforeApply) -> Plan:
+    """Let those hosts join again that a fail-over has shut out, and that still take themselves for members.
+    Return the applied plan."""
+    if not (names := list_abandoned_hosts(session.found).intersection(names)):
+        return Plan()
+    backend, stages, done = backend_of(session.fleet), list[Stage](), Done()
+    while any(backend.removal.is_forgotten(session.found, name) for name in names):
+        checkup, live = examine(session)
+        own = [fault for fault in checkup.faults if fault.finding.host in names]
+        plan = plan_old_copy_removal(live.facts) or backend.checks.first_repair(
+            session, live.facts, own, done.steps
+        )
+        if not plan or plan.stages[0] in stages:
+            break
+        before_apply(plan)
+        changes.apply_plan(session, plan, done)
+        stages += plan.stages
+        gather_facts(session)
+    return Plan(tuple(stages))
 
 
 def plan_remove_live_host(
@@ -105,6 +135,8 @@ def plan_remove_live_host(
         hint = "to remove the overlay from it, run `overweave destroy-overlay`"
         raise Refused("it is the only host", host=name, hint=hint)
     live = gather_live(session)
+    if not disconnect:
+        require_empty_host(live.facts, name)
     address = address or live.vteps.get(name, "")
     removal = backend_of(session.fleet).removal
     plan, address = removal.plan_leave(session, live, name, address, disconnect=disconnect)

@@ -28,6 +28,7 @@ from overweave.remote.steps.monitor import StartMonitor
 from .engines import python
 from .interface.lookup import backend_of
 from .planning import gateway_bridge
+from .planning.abandoned import plan_old_copy_removal
 from .planning.network import LEFTOVER_PROBE_REASON
 from .preflight.checks import run_preflight_checks
 from .tunnel import move
@@ -74,7 +75,7 @@ def plan_deployment(
             else plan_firewall_closing(facts, opened)
         )
         plan = Plan(opened.stages + plan.stages + closed.stages)
-    return _enable_rollback(plan, facts)
+    return Plan(plan_old_copy_removal(facts).stages + _enable_rollback(plan, facts).stages)
 
 
 def _add_tunnel_and_monitors(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:

@@ -16,6 +16,7 @@ from overweave.agent.model.placement import (
 )
 from overweave.core.command import query
 from overweave.core.findings import Finding, error, warning
+from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import describe_control_plane
@@ -60,12 +61,15 @@ def check_placements(
         if placement["serial"]:
             findings += _find_unfinished(name, states, ignored)
             findings += _warn_of_failures(name, states)
+            findings += _warn_of_skipped_hosts(name, placement)
             findings += (_warn_of_images(name, *entry) for entry in find_differing_replicas(states).items())
         expected = {} if placement["is_down"] else placement["services"]
         lost = [
             service
             for service, hosts in expected.items()
-            if service not in placement["jobs"] and session.hosts.keys().isdisjoint(hosts)
+            if service not in placement["jobs"]
+            and (name, service) not in ignored
+            and session.hosts.keys().isdisjoint(hosts)
         ]
         if lost and not session.not_asked and _names_all_members(session):
             for service in lost:
@@ -111,6 +115,19 @@ def _warn_of_failures(project: str, states: States) -> Iterator[Finding]:
                     fix=f"`overweave logs -p {quote(project)} {quote(container.service)}` has its log",
                     host=host,
                 )
+
+
+def _warn_of_skipped_hosts(project: str, placement: Placement) -> Iterator[Finding]:
+    behind = {} if placement["is_down"] else placement["behind"]
+    for host, names in group_by_key((host, name) for name, hosts in behind.items() for host in hosts).items():
+        yield warning(
+            "placement.behind",
+            to_safe_line(
+                f"{host} is behind with {', '.join(names)} of project {project}: an update has skipped it",
+                500,
+            ),
+            fix="`overweave up`, when it answers",
+        )
 
 
 def _warn_of_images(project: str, service: str, hosts: dict[str, list[str]]) -> Finding:

@@ -8,7 +8,6 @@ from typing import Any, NamedTuple
 
 from overweave.agent.model.needs import Holder, HostImage, Ports
 from overweave.agent.model.placement import (
-    DataPlace,
     Placement,
     ProjectRecord,
     ServiceContainer,
@@ -19,6 +18,7 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.overlay.session import Session
 from overweave.remote.facts.base.parsing import translate_parse_errors
+from overweave.remote.facts.installed.projects import merge_placements
 from overweave.remote.steps.context import StepContext
 
 from .remote import RemoteProject
@@ -90,6 +90,7 @@ class HostState:
     named_images: Mapping[str, str] = field(default_factory=dict)
     conflicts: Iterable[tuple[str, str, str]] = ()
     machine: str = ""
+    is_drained: bool = False
     has_files: bool = False
     has_new_facts: bool = False
     port_holders: Sequence[tuple[Ports, Holder]] = ()
@@ -171,26 +172,4 @@ def find_differing_replicas(states: States) -> dict[str, dict[str, list[str]]]:
 
 def find_placement(states: States) -> Placement:
     """Return the newest placement, with the names that its hosts have in this run."""
-    records = {host: state.record for host, state in states.items()}
-    newest = max(
-        (record["placement"] for record in records.values()),
-        key=lambda found: (found["serial"], found["written"]),
-    )
-    names = {
-        record["host"]: host
-        for host, record in records.items()
-        if record["host"] not in states or record["placement"] == newest
-    }
-    names |= {host: host for host, record in records.items() if record["host"] == host}
-
-    def rename(hosts: list[str]) -> list[str]:
-        return [names.get(host, host) for host in hosts]
-
-    def rename_place(place: DataPlace) -> DataPlace:
-        hosts, following, outdated = (sorted(rename(place[key])) for key in ("hosts", "next", "outdated"))
-        return place | {"hosts": hosts, "next": following, "outdated": outdated}
-
-    return newest | {
-        "services": {service: rename(hosts) for service, hosts in newest["services"].items()},
-        "data": {key: rename_place(place) for key, place in newest["data"].items()},
-    }
+    return merge_placements({host: state.record for host, state in states.items()})

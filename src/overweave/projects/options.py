@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import field
 
 from overweave.core.frozen import frozen
+from overweave.core.model import Host
 
 from .data.choices import Choices
 from .releases.history import Target
@@ -20,6 +21,9 @@ class UpOptions:
     - ``forced``: the services that are recreated even if nothing has changed.
     - ``kept_releases``: 0 keeps the number that the hosts have.
     - ``targets``: the versions to which the run returns. It ``undoes`` a run that has just failed.
+    - ``typed``: the services that the command line places, and not the inventory.
+    - ``undrained``: a drained host to which the run brings services back.
+    - ``away``: the hosts that the run skips, by name.
     """
 
     choices: Mapping[str, Choices] = field(default_factory=dict)
@@ -33,3 +37,6 @@ class UpOptions:
     kept_releases: int = 0
     targets: Mapping[str, Target] = field(default_factory=dict)
     undoes: bool = False
+    typed: Mapping[str, Collection[str]] = field(default_factory=dict)
+    undrained: str = ""
+    away: Mapping[str, Host] = field(default_factory=dict)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from shlex import quote
 from typing import NamedTuple
 
 from overweave.core.errors import Refused, UsageError
@@ -65,8 +66,33 @@ def parse_places(options: Sequence[str], bundles: Sequence[Bundle], fleet: Fleet
     return dict(wishes)
 
 
-def place_services(bundle: Bundle, states: States, wishes: Wishes, choices: Choices) -> dict[str, Place]:
-    """Return each service's hosts, in the order in which the services start. Raises `Refused`."""
+def drop_drained(
+    bundle: Bundle, states: States, wishes: Wishes, drained: Collection[str], typed: Collection[str]
+) -> Wishes:
+    """Leave out the inventory's wishes that would bring a service back to a drained host. Raises `Refused`
+    for one that the user has ``typed``, or that is for a new service."""
+    recorded, kept = find_placement(states)["services"], dict[str, Sequence[str]]()
+    for name, hosts in wishes.items():
+        barred = [host for host in hosts if host in drained and host not in recorded.get(name, ())]
+        if barred and name in bundle.services and (name in typed or name not in recorded):
+            raise Refused(
+                f"service {name} can't be placed on {barred[0]}, which is drained",
+                hint=f"take another host; `overweave drain {quote(barred[0])} --undo` ends the drain",
+            )
+        kept |= {} if barred else {name: hosts}
+    return kept
+
+
+def place_services(
+    bundle: Bundle,
+    states: States,
+    wishes: Wishes,
+    choices: Choices,
+    drained: Collection[str] = (),
+    away: Collection[str] = (),
+) -> dict[str, Place]:
+    """Return each service's hosts, in the order in which the services start, without those that are ``away``.
+    Raises `Refused`."""
     recorded, remembered = find_placement(states)["services"], recall_places(states, bundle.storage)
     for name in sorted(wishes.keys() - {*bundle.services, *bundle.inactive}):
         raise UsageError(
@@ -78,12 +104,13 @@ def place_services(bundle: Bundle, states: States, wishes: Wishes, choices: Choi
         if absent := [
             host
             for host in (*wishes.get(name, ()), *(() if given_up else recorded.get(name, ())))
-            if host not in states
+            if host not in states and host not in away
         ]:
             word = choices.qualify(name)
             raise Refused(
                 f"service {name} is placed on {absent[0]}, which is not among these hosts",
-                hint=f"name all hosts. If that one is gone for good: `--place {word}=HOST` with "
+                hint=f"name all hosts, and add `--skip-unreachable` if that one is down. If it is gone "
+                f"for good: `--place {word}=HOST` with "
                 f"`--start-empty {word}`, or with `--use-data {word}` once you have restored its data there",
             )
         keys = [key for key, storage in bundle.storage.items() if name in storage.services]
@@ -102,7 +129,7 @@ def place_services(bundle: Bundle, states: States, wishes: Wishes, choices: Choi
                 if host in states and states[host].get_data(key).has_data
             ],
         }
-        if why := next((why for why, hosts in reasons.items() if hosts), ""):
+        if why := next((why for why, hosts in reasons.items() if states.keys() & hosts), ""):
             places[name] = Place(tuple(host for host in states if host in reasons[why]), why)
     for group in bundle.summary.groups:
         for name in (name for name in group.services if name in bundle.unselected and name in recorded):
@@ -110,7 +137,7 @@ def place_services(bundle: Bundle, states: States, wishes: Wishes, choices: Choi
         placed = sorted(
             (name for name in group.services if name in places), key=lambda name: name not in wishes
         )
-        hosts = places[placed[0]].hosts if placed else (next(iter(states)),)
+        hosts = places[placed[0]].hosts if placed else (min(states, key=lambda host: host in drained),)
         if apart := [name for name in placed if places[name].hosts != hosts]:
             raise Refused(
                 f"{placed[0]} and {apart[0]} need the same host: {'; '.join(group.reasons)}",

@@ -29,11 +29,12 @@ from .data.plan import plan_data
 from .data.stages import list_stopping, plan_data_stages, plan_room_checks
 from .differences import describe_differences, find_broken_calls
 from .facts import States, find_placement
+from .hosts.skipping import describe_abandonment, find_kept_hosts
 from .images.plan import ImagePlan, ImagePlanner
 from .model import Build, Bundle
 from .obstacles import ObstacleFinder
 from .options import UpOptions
-from .placement import Place, Wishes, place_services
+from .placement import Place, Wishes, drop_drained, place_services
 from .proxies import foresee_containers
 from .records import make_placement, plan_records, plan_settlement
 from .releases.stages import plan_release_stages
@@ -100,6 +101,7 @@ class ProjectPlan:
     states: States = field(repr=False)
     strategies: Mapping[str, Strategy]
     changes_data: bool
+    abandoned: Mapping[str, Sequence[str]]
 
     @property
     def name(self) -> str:
@@ -139,7 +141,10 @@ class ProjectPlanner:
             if options.remove_orphans
             else orphans.intersection(self._target.removed if self._target else ())
         )
-        self._places = place_services(bundle, states, wishes, self._choices)
+        drained = [host for host, state in states.items() if state.is_drained and host != options.undrained]
+        wishes = drop_drained(bundle, states, wishes, drained, options.typed.get(bundle.name, ()))
+        self._places = place_services(bundle, states, wishes, self._choices, drained, options.away)
+        self._kept = find_kept_hosts(bundle, find_placement(states), wishes, options.away)
         self._hosts = {name: place.hosts for name, place in self._places.items()}
         self._local = {
             host: [name for name, hosts in self._hosts.items() if host in hosts] for host in states
@@ -151,6 +156,7 @@ class ProjectPlanner:
             self._choices,
             removes_orphans=options.remove_orphans,
             namesake=around.namesake,
+            kept=self._kept,
         )
         self._stopping = list_stopping(data, self._local)
         self._removed = {
@@ -221,6 +227,15 @@ class ProjectPlanner:
             now=options.time,
             removed=self._removed,
             dropped=self._dropped,
+            away=options.away,
+            kept=self._kept,
+            unstarted=[
+                name
+                for name, hosts in (self._hosts.items() if self._target else ())
+                if any(
+                    (name, host) not in starts and not states[host].list_containers(name) for host in hosts
+                )
+            ],
         )
         early, late = self._plan_removals(starting)
         stops = self._clear_obstacles(starts, early)
@@ -255,6 +270,7 @@ class ProjectPlanner:
             *describe_other_deployer(bundle.name, self._last, self._deployed),
             *self._notes,
             *self._describe_adoption(starts),
+            *describe_abandonment(find_placement(states), placement, options.away),
             *(found.describe() for found in unusual),
         ]
         return ProjectPlan(
@@ -274,9 +290,10 @@ class ProjectPlanner:
             {
                 name: found
                 for name, found in self._starter.strategies.items()
-                if any(name == n for n, _ in starts)
+                if any(name == n and states[host].runs(name) for n, host in starts)
             },
             changes_data=bool(data.moves or data.renewals or data.replaced),
+            abandoned=placement["abandoned"],
         )
 
     def _settle_updates(self) -> Iterator[Step]:
@@ -382,8 +399,11 @@ class ProjectPlanner:
                     if name in services
                     else "it is no active service"
                 )
+                drain = 0 if is_early or name not in state.listening else self._options.drain
                 (early if is_early else late).append(
-                    RemoveServices(host, why, self._remote, [name], state.list_running([name]), left)
+                    RemoveServices(
+                        host, why, self._remote, [name], state.list_running([name]), left, drain=drain
+                    )
                 )
         return early, late
 

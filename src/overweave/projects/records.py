@@ -13,6 +13,7 @@ from overweave.remote.steps import Stage
 from .data.plan import DataPlan
 from .data.steps import LeaveData, RememberData
 from .facts import HostState, States, find_placement
+from .hosts.skipping import find_abandoned_hosts, find_hosts_behind
 from .model import JOB_CONDITION, Bundle
 from .steps import RecordPlacement
 
@@ -26,26 +27,35 @@ def make_placement(
     now: float,
     removed: Collection[tuple[str, str]],
     dropped: Collection[str],
+    unstarted: Collection[str],
+    away: Collection[str],
+    kept: Mapping[str, Sequence[str]],
 ) -> Placement:
     """Return the new placement. A service that these files lack stays in it for as long as it is
-    there, unless it is ``removed`` from its host, or ``dropped`` from all."""
+    there, unless it is ``removed`` from its host, or ``dropped`` from all. The ``unstarted`` ones
+    get a new host, and no container there. Of the hosts that are ``away``, a service stays on the ``kept``
+    ones."""
     last, orphans = find_placement(states), {}
     for name in last["services"].keys() - {*hosts, *dropped}:
         present = (host for host in last["services"][name] if (host, name) not in removed)
-        if kept := [
+        if staying := [
             host
             for host in present
             if name in bundle.unselected or _is_still_there(states.get(host), name, last)
         ]:
-            orphans[name] = kept
-    jobs = {name for name, service in bundle.services.items() if not service.replicas}
+            orphans[name] = staying
+    jobs = {*unstarted, *(name for name, service in bundle.services.items() if not service.replicas)}
     stateful = {
         name for storage in bundle.storage.values() if storage.is_writable for name in storage.services
+    }
+    placed = {
+        name: sorted([*found, *kept.get(name, ())])
+        for name, found in (*hosts.items(), *sorted(orphans.items()))
     }
     placement = Placement(
         serial=last["serial"],
         written=last["written"] or now,
-        services={name: sorted(found) for name, found in (*hosts.items(), *sorted(orphans.items()))},
+        services=placed,
         jobs=sorted(
             jobs | (bundle.find_awaited(JOB_CONDITION) & hosts.keys()) | (orphans.keys() & last["jobs"])
         ),
@@ -53,6 +63,8 @@ def make_placement(
         fleet_socket=sorted({*(bundle.fleet_socket or ()), *(orphans.keys() & last["fleet_socket"])}),
         is_down=False,
         data=data.places,
+        behind=find_hosts_behind(last, placed, hosts, away),
+        abandoned=find_abandoned_hosts(last, placed, states),
     )
     if any(state.record["placement"] != placement for state in states.values()):
         placement |= {"serial": placement["serial"] + 1, "written": now}

@@ -223,11 +223,12 @@ class StopServices(ServiceStep):
 
 @frozen
 class RemoveServices(ServiceStep):
-    """Remove containers. The data in ``left`` stays on the host."""
+    """Remove containers. The data in ``left`` stays on the host. Requests get ``drain`` seconds."""
 
     left: Sequence[str] = ()
     stop: bool = True
     volumes: bool = False
+    drain: float = 0
 
     def __str__(self) -> str:
         kept = f", and keep {abbreviate_names(map(describe_data, self.left))}" if self.left else ""
@@ -240,6 +241,7 @@ class RemoveServices(ServiceStep):
             services=self.services,
             stop=self.stop,
             volumes=self.volumes,
+            drain=self.drain,
         )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import partial
 
 from overweave.agent.model.placement import make_empty_record
 from overweave.agent.model.releases import make_release_tag
@@ -13,12 +14,15 @@ from overweave.core.errors import OverweaveError, Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
+from overweave.core.model import Host
 from overweave.core.protocols import Activity
 from overweave.core.wording import join_first_items
 from overweave.hosts.deployment import deploy_all_networks
+from overweave.hosts.membership import plan_remove_dead_host, remove_dead_host
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.engines.images import require_step_archives
-from overweave.overlay.interface.lookup import describe_control_plane
+from overweave.overlay.interface.lookup import backend_of, describe_control_plane
+from overweave.overlay.planning.abandoned import RemoveOldCopy
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done
@@ -51,6 +55,11 @@ from .releases.history import Target
 from .remote import NoPython
 from .shipment import choose_folder
 
+PARTITION_WARNING = (
+    "warning: if it is only cut off, power it off before its link returns; or else clients reach its old "
+    "containers again"
+)
+
 
 @frozen
 class UpPlan:
@@ -60,6 +69,7 @@ class UpPlan:
     - ``is_complete``: every host could say what it has. One without Docker or Python gets them first.
     - ``unheard_of``: the services with a place for data, of projects that these hosts don't know. The user
       has not said that they may start empty.
+    - ``lost_hosts``: the skipped hosts from which a service with data has failed over.
     """
 
     projects: Sequence[ProjectPlan]
@@ -67,6 +77,12 @@ class UpPlan:
     adopts: bool
     is_complete: bool
     unheard_of: Sequence[str]
+    lost_hosts: Sequence[Host] = ()
+
+    def plan_shutting_out(self, session: Session) -> Plan:
+        """Plan that the other hosts forget the lost ones. Raises `Refused` for one that they still reach."""
+        plans = (plan_remove_dead_host(session, host.name, host)[0] for host in self.lost_hosts)
+        return make_plan(*(stage for plan in plans for stage in plan.stages))
 
     def require_fitting_fleet(self, facts: FleetFacts) -> None:
         """Raise `Refused` for what only the facts about the networks can show."""
@@ -135,12 +151,14 @@ def plan_up(
     raise_refusals(list(find_double_claims(c for p in projects for c in list_claims(p.bundle, p.hosts))))
     packages = _plan_packages(compose, projects, installs=session.wanted.install_docker)
     parts = [*(project.preparation for project in projects), *(project.changes for project in projects)]
+    abandoned = {host for project in projects for hosts in project.abandoned.values() for host in hosts}
     return UpPlan(
         projects,
         make_plan(Stage("compose", tuple(packages)), *(stage for part in parts for stage in part.stages)),
         adopts=any(state.containers and not state.has_record for state in all_states),
         is_complete=all(state.machine for state in all_states),
         unheard_of=unheard_of,
+        lost_hosts=[host for name, host in options.away.items() if name in abandoned],
     )
 
 
@@ -256,10 +274,14 @@ def run_up(
     gets it first.
     """
     planned = make_up_plan()
+    shutting_out = planned.plan_shutting_out(session)
+    if shutting_out and backend_of(session.fleet).traits.readmits_removed_hosts:
+        for host in planned.lost_hosts:
+            session.progress(host.name, PARTITION_WARNING)
 
     def confirm_with_networks(plan: Plan) -> None:
         planned.require_fitting_fleet(session.found)
-        confirm(planned, Plan(plan.stages + planned.plan.stages))
+        confirm(planned, Plan(plan.stages + shutting_out.stages + planned.plan.stages))
 
     deployed = deploy_all_networks(
         session,
@@ -271,7 +293,9 @@ def run_up(
     ).whole
     if deployed.matrix and deployed.matrix.failed:
         return planned, deployed.plan, deployed.matrix
-    if not planned.is_complete:
+    for host in planned.lost_hosts if shutting_out else ():
+        remove_dead_host(session, host.name, host, partial(confirm, planned))
+    if not planned.is_complete or any(isinstance(step, RemoveOldCopy) for step in deployed.plan.steps):
         planned = make_up_plan()
     if not planned.is_complete:
         raise Refused(
@@ -287,4 +311,4 @@ def run_up(
         e.also += describe_stranded(planned.list_stranded(done))
         undo(e, planned)
         raise
-    return planned, Plan(deployed.plan.stages + planned.plan.stages), deployed.matrix
+    return planned, Plan(deployed.plan.stages + shutting_out.stages + planned.plan.stages), deployed.matrix

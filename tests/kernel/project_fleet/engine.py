@@ -4,6 +4,7 @@ folders."""
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import shutil
 from dataclasses import dataclass, field
@@ -24,6 +25,7 @@ class ComposeLoader(yaml.CSafeLoader):
 
 
 ComposeLoader.add_constructor("!reset", lambda loader, node: None)
+ComposeLoader.add_constructor("!override", lambda loader, node: loader.construct_mapping(node, deep=True))
 
 
 @dataclass
@@ -123,6 +125,11 @@ class Engine:
         match [word for word in words if word not in options]:
             case ["compose", "version"]:
                 return "2.40.3"
+            case ["compose", "config"] if "--format=json" in options:
+                services = self._read_project(folder)[1]
+                for body in services.values():
+                    body["volumes"] = [f"{source}:{target}" for target, source in body["volumes"].items()]
+                return json.dumps({"services": services})
             case ["compose", "config"]:
                 return "\n".join(self._read_project(folder)[1])
             case ["compose", "up", *services]:

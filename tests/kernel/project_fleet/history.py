@@ -22,7 +22,7 @@ from pathlib import Path
 from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.hosts import Host
 
-from overweave.core.errors import OverweaveError
+from overweave.core.errors import FleetError, OverweaveError, Refused
 
 MOUNTS = ("data:/data", "other:/data", "/mnt/pg:/data", "./pg:/data", "")
 """Of the database. Without one, its image gives it an anonymous volume."""
@@ -38,6 +38,8 @@ WEIGHTS = {
     "lose_data": 1,
     "take_host_away": 1,
 }
+if not tool.IS_RELEASE:
+    WEIGHTS |= {"run_drain": 2, "run_rollback": 2}
 ADOPTED_TIME = 1
 OPTION = re.compile(r"-> `((?:--(?:move-data|use-data|start-empty) \w+ ?)+)`")
 
@@ -344,6 +346,36 @@ class History:
                 f"{again if isinstance(again, Exception) else [*map(str, again)]}"
             )
         self.log.pop()
+
+    def run_drain(self):
+        host, moves = self.random.choice(self.present).name, self.random.random() < 0.8
+        self.log.append(f"drain {host}, moving data: {moves}")
+        self.run_from_releases(tool.iter_drain_plans(self.present, host, moves=moves))
+
+    def run_rollback(self):
+        self.log.append("rollback")
+        self.run_from_releases(tool.iter_rollback_plans(self.present))
+
+    def run_from_releases(self, plans):
+        """Run the plans of a task that needs no checkout, unless it refuses."""
+        if not self.is_settled:
+            return
+        try:
+            for planned in plans:
+                self.is_settled = self.run_steps(planned.plan.steps)
+                if not self.is_settled:
+                    return
+        except Refused as e:
+            self.log.append(f"    refused: {e}")
+            return
+        except FleetError as e:
+            if not all(isinstance(failure, Refused) for failure in e.failures):
+                raise
+            self.log.append(f"    refused: {e}")
+            return
+        self.twins = {}
+        for role in self.rows:
+            self.rows[role] = {host.name: self.read_rows(host, c) for host, c in self.list_running(role)}
 
     def run_down(self):
         if self.awaits_adoption:

@@ -34,7 +34,7 @@ def open_session(hosts):
     )
 
 
-def plan_words(hosts, folder, command, *, who="ops", separate=()):
+def plan_words(hosts, folder, command, *, who="ops", separate=(), away=()):
     """Return the plan of `up` with these options, each written as --NAME=VALUE or --NAME.
 
     --inventory-place stands for the inventory's `place:`.
@@ -66,7 +66,34 @@ def plan_words(hosts, folder, command, *, who="ops", separate=()):
     wishes = parse_places(
         [*list_values("--place"), *list_values("--inventory-place")], bundles, session.fleet
     )
-    return plan_up(session, bundles, wishes, UpOptions(choices, who=who, time=next(_CLOCK), **common))
+    return plan_up(
+        session,
+        bundles,
+        wishes,
+        UpOptions(choices, who=who, time=next(_CLOCK), away=dict.fromkeys(away), **common),
+    )
+
+
+def iter_drain_plans(hosts, name, *, moves):
+    from overweave.projects.data.choices import Choices
+    from overweave.projects.data.rules import Answer
+    from overweave.projects.hosts import drain
+
+    projects, _ = survey_fleet(session := open_session(hosts))
+    wishes, _ = drain.choose_places(projects, name, [host.name for host in hosts if host.name != name], None)
+    drain.plan_first_releases(projects, wishes)
+    choices = {key: Choices({Answer.MOVE: {*places} if moves else set()}) for key, places in wishes.items()}
+    yield from drain.iter_move_plans(session, wishes, UpOptions(choices, time=next(_CLOCK)))
+
+
+def iter_rollback_plans(hosts):
+    from overweave.projects.releases.history import choose_target, find_history
+    from overweave.projects.releases.rollback import iter_return_plans
+
+    projects, _ = survey_fleet(session := open_session(hosts))
+    for name, states in projects.items():
+        target = choose_target(name, find_history(states), (), 0)
+        yield from iter_return_plans(session, name, states, target, UpOptions(time=next(_CLOCK)), {})
 
 
 def list_down_steps(hosts, *, volumes=False):

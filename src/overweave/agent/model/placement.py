@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import zlib
-from typing import TYPE_CHECKING, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 from .releases import History, make_empty_history
 
@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 ROOT = "/srv/overweave"
 STATE_FOLDER = f"{ROOT}/.state"
 SCRATCH_FOLDER = f"{STATE_FOLDER}/scratch"
+DRAIN_FILE = f"{STATE_FOLDER}/drained"
 FORMAT_VERSION = 1
 NOT_RUNNING, MISPLACED = "placement.missing", "placement.stray"
 OWN, PARTIAL, ARRIVED, LEFT = "own", "partial", "arrived", "left"
@@ -75,6 +76,9 @@ class Placement(TypedDict):
     - ``stateful``: the services that can write to a volume or a folder.
     - ``fleet_socket``: those that have it in place of Docker's socket.
     - ``data``: by the keys of `ProjectRecord.data`.
+    - ``behind``: the hosts of each service that a run has skipped.
+    - ``abandoned``: the hosts that each service with data has left while they were away. They may still run
+      it.
     """
 
     serial: int
@@ -85,6 +89,8 @@ class Placement(TypedDict):
     fleet_socket: list[str]
     is_down: bool
     data: dict[str, DataPlace]
+    behind: dict[str, list[str]]
+    abandoned: dict[str, list[str]]
 
 
 class Started(TypedDict):
@@ -145,6 +151,12 @@ class ProjectRecord(TypedDict):
     deployed: Deployment
 
 
+class Drain(TypedDict):
+    """The mark of a drained host. ``former`` has the hosts that each service had before, by project."""
+
+    former: dict[str, dict[str, list[str]]]
+
+
 class ServiceContainer(NamedTuple):
     """A container of a service. ``has_finished`` means that it has done a short job, and ended by itself.
     ``image_content`` is that of a `HostImage`, or "" if it is unknown."""
@@ -173,7 +185,16 @@ class ServiceContainer(NamedTuple):
 
 def make_empty_record() -> ProjectRecord:
     placement = Placement(
-        serial=0, written=0, services={}, jobs=[], stateful=[], fleet_socket=[], is_down=False, data={}
+        serial=0,
+        written=0,
+        services={},
+        jobs=[],
+        stateful=[],
+        fleet_socket=[],
+        is_down=False,
+        data={},
+        behind={},
+        abandoned={},
     )
     return ProjectRecord(
         version=FORMAT_VERSION,
@@ -195,6 +216,15 @@ def make_empty_record() -> ProjectRecord:
         history=make_empty_history(),
         deployed=Deployment(time=0, who="", folder=""),
     )
+
+
+def complete_record(saved: Any) -> Any:
+    """Return a saved record with the fields that earlier releases did not write. Raises `ValueError` for one
+    of another format."""
+    if saved["version"] != FORMAT_VERSION:
+        raise ValueError("a newer Overweave has written it")
+    empty = make_empty_record()
+    return {**empty, **saved, "placement": {**empty["placement"], **saved["placement"]}}
 
 
 def is_within(path: str, folder: str) -> bool:

@@ -10,7 +10,7 @@ import os
 from typing import Any
 
 from overweave.agent.model.needs import Ports
-from overweave.agent.model.placement import LEFT, ServiceContainer, is_anonymous, locate_mount
+from overweave.agent.model.placement import DRAIN_FILE, LEFT, ServiceContainer, is_anonymous, locate_mount
 from overweave.agent.model.shipping import WRITABLE
 
 from .images import inspect_image
@@ -111,6 +111,7 @@ def inspect_project(
             if e["State"] == "running" and is_listening(project, e["Id"])
         ],
         "definitions": json.loads(project.render_files()) if renders else {},
+        "is_drained": os.path.exists(DRAIN_FILE),
         "has_files": bool(project.manifest),
         **_inspect_needs(project, **needs),
     }

@@ -8,6 +8,8 @@ import json
 import os
 from typing import Any
 
+from overweave.agent.model.placement import DRAIN_FILE, Drain
+
 from .console import attach_docker
 from .control import receive_container_files, send_container_files, start_containers
 from .copies import list_copies, remove_copy
@@ -17,11 +19,11 @@ from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
 from .image_copies import describe_image, find_image, receive_image, send_image
 from .images import build_images, pull_image
 from .inspection import inspect_project, read_history, survey_projects
-from .project import HostProject, create_root, lock_records
+from .project import HostProject, create_root, lock_records, write_durably
 from .releases import update_history
 from .replacement import settle_updates
 from .scratch import verify_files
-from .services import remove_services, remove_volumes, start_services, stop_services
+from .services import remove_secrets, remove_services, remove_volumes, start_services, stop_services
 from .snapshots import read_snapshot, save_snapshot, send_saved_files
 from .waiting import await_services
 
@@ -29,6 +31,13 @@ from .waiting import await_services
 def update_record(project: HostProject, fields: Any) -> None:
     project.record.update(fields)
     project.save_record()
+
+
+def mark_host(project: HostProject, drain: Drain | None) -> None:
+    if drain:
+        write_durably(DRAIN_FILE, drain)
+    elif os.path.exists(DRAIN_FILE):
+        os.unlink(DRAIN_FILE)
 
 
 UNLOCKED: tuple[Any, ...] = (
@@ -74,6 +83,8 @@ WRITING: tuple[Any, ...] = (
     settle_updates,
     save_snapshot,
     update_history,
+    mark_host,
+    remove_secrets,
 )
 
 

@@ -140,12 +140,12 @@ def _switch_over(project: HostProject, rollouts: Sequence[Rollout]) -> None:
         {r.service: [k for k in _list_ids(project, r.service) if k not in r.leaving] for r in rollouts},
     )
     leaving = [key for rollout in rollouts for key in rollout.leaving]
-    _drain_containers(project, leaving, max((rollout.drain for rollout in rollouts), default=0))
+    drain_containers(project, leaving, max((rollout.drain for rollout in rollouts), default=0))
     _retire_containers(project, rollouts)
     _close_journal(project, [rollout.service for rollout in rollouts])
 
 
-def _drain_containers(project: HostProject, ids: Sequence[str], seconds: float) -> None:
+def drain_containers(project: HostProject, ids: Sequence[str], seconds: float) -> None:
     """Take containers out of their names and of the fleet socket, and let them finish their requests."""
     hide_containers(ids, PROXY_SECONDS + seconds + SPARE_SECONDS)
     if not ids or not seconds:
@@ -234,7 +234,7 @@ def settle_updates(project: HostProject, drain: float) -> None:
         others = (entry for entry in entries if entry["Id"] not in kept and not is_moot)
         leaving += (entry for entry in others if has_server or entry["State"] != "running")
     if running := [entry["Id"] for entry in leaving if entry["State"] == "running"]:
-        _drain_containers(project, running, drain)
+        drain_containers(project, running, drain)
         run_program("the containers can't be stopped", "docker", "stop", *running)
     _remove_containers(entry["Id"] for entry in leaving)
     _close_journal(project, list(project.record["journal"]))

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.placement import (
     ARRIVED,
+    DRAIN_FILE,
     OWN,
     ROOT,
     STATE_FOLDER,
@@ -17,19 +18,23 @@ from overweave.agent.model.placement import (
     is_anonymous,
     is_replaced,
 )
+from overweave.agent.runtime.serving import hide_containers
 
 from .files import delete_unused_files
 from .frames import NOTE, send_frame
 from .inspection import digest_inputs
+from .origins import read_signature
 from .places import inspect_data, list_used_keys, locate_data, observe_data
 from .project import HostProject, create_root, run_program
 from .releases import remove_releases
-from .replacement import Rollout, replace_containers
+from .replacement import Rollout, drain_containers, replace_containers
 from .state import get_label
 from .waiting import Expectation
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
+
+VARIABLE_FILES = (".env", ".env.original", "compose.overweave.yaml")
 
 
 def start_services(
@@ -117,13 +122,22 @@ def stop_services(project: HostProject, services: list[str]) -> None:
         project.save_record()
 
 
-def remove_services(project: HostProject, services: list[str], stop: bool, volumes: bool) -> None:
+def remove_services(
+    project: HostProject, services: list[str], stop: bool, volumes: bool, drain: float
+) -> None:
     """Remove the services' containers.
 
-    Without ``stop``, a container that runs is an error: it may have changed data that was copied.
+    Without ``stop``, a container that runs is an error: it may have changed data that was copied. With
+    ``drain``, they first leave their names for so many seconds.
     """
+    if drain:
+        drain_containers(
+            project, [e["Id"] for e in project.list_entries(services) if e["State"] == "running"], drain
+        )
     if stop:
         stop_services(project, services)
+    if drain:
+        hide_containers(())
     if ids := [entry["Id"] for entry in project.list_entries(services)]:
         run_program("the containers can't be removed", "docker", "rm", *["--volumes"] * volumes, *ids)
     if os.path.isdir(STATE_FOLDER):
@@ -141,6 +155,22 @@ def remove_volumes(project: HostProject) -> None:
     volumes = project.engine.get("/volumes")["Volumes"] or ()
     if names := [v["Name"] for v in volumes if get_label(v, "project") == project.name or v["Name"] in own]:
         run_program("the volumes can't be removed", "docker", "volume", "rm", *names)
+    _remove_files(project)
+
+
+def remove_secrets(project: HostProject) -> None:
+    """Remove the shipped files and the releases from a host that leaves. Its data stays."""
+    project.record["started"], manifest = {}, project.manifest
+    # The variables also go from a folder that has data.
+    for path in (f"{project.record['folder']}/{name}" for name in VARIABLE_FILES):
+        if path in manifest and read_signature(path) == manifest[path][0]:
+            os.unlink(path)
+    if os.path.exists(DRAIN_FILE):
+        os.unlink(DRAIN_FILE)
+    _remove_files(project)
+
+
+def _remove_files(project: HostProject) -> None:
     remove_releases(project)
     delete_unused_files(project, [], in_writable_mounts=True)
     data = project.record["data"]

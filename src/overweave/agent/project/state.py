@@ -7,13 +7,12 @@ import os
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.placement import (
-    FORMAT_VERSION,
     NOT_RUNNING,
     STATE_FOLDER,
     ProjectRecord,
     ServiceContainer,
+    complete_record,
     find_misplacements,
-    make_empty_record,
 )
 from overweave.agent.runtime.engine import EngineClient
 
@@ -32,19 +31,10 @@ def read_records() -> dict[str, ProjectRecord]:
         if suffix == ".json":
             try:
                 with open(f"{STATE_FOLDER}/{name}", "rb") as file:
-                    saved = json.load(file)
-                if saved["version"] != FORMAT_VERSION:
-                    raise ValueError("a newer Overweave has written it")
-                records[project] = _add_missing_fields(saved)
+                    records[project] = complete_record(json.load(file))
             except (OSError, ValueError, LookupError, TypeError) as e:
                 raise ValueError(f"{STATE_FOLDER}/{name} can't be read: {e}") from e
     return records
-
-
-def _add_missing_fields(saved: Any) -> Any:
-    """Return a record with the fields that earlier releases did not write."""
-    empty = make_empty_record()
-    return {**empty, **saved, "placement": {**empty["placement"], **saved["placement"]}}
 
 
 def get_label(entry: Any, name: str) -> str:

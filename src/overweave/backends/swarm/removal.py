@@ -25,7 +25,7 @@ from overweave.remote.steps import Plan, RemoveNode
 
 from . import leave, lost_quorum, replace_address, teardown, user_contents
 from .managers import add_manager_marks, list_locked_managers, list_promoted_hosts
-from .nodes import list_foreign_nodes
+from .nodes import is_removed_node, list_foreign_nodes
 from .steps.nodes import ChangeRole
 from .user_contents import list_hosts_joined_by_deploy
 
@@ -59,6 +59,9 @@ class SwarmRemoval(Removal):
         if leave.is_node_still_ready(live.facts.swarm, name, address):
             live = _await_node_down(session, live, name, address)
         return leave.plan_dead_host_removal(live, name, address)
+
+    def is_forgotten(self, facts: FleetFacts, name: str) -> bool:
+        return is_removed_node(facts, name)
 
     def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
         """Return the fleet with the hosts that the plan promotes marked as managers."""

@@ -21,6 +21,7 @@ from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import find_unresponsive_hosts
 from overweave.core.wording import join_first_items, split_comma_list
 from overweave.hosts import destroy
+from overweave.hosts.projects import describe_leftovers
 from overweave.inventory.hosts_option import parse_host
 from overweave.networks.declared.plan import strip_listed_networks
 from overweave.overlay.bench.untune import plan_untuning
@@ -69,7 +70,7 @@ def destroy_overlay(c: FleetContext, options: Options = DESTROY_OPTIONS, dead: s
             run.print("nothing to do: nothing of Overweave is here")
             return
         run.print(Group(run.render_plan(plan), *describe_staying(strip_listed_networks(facts))))
-        for sentence in describe_stranded(facts):
+        for sentence in (*describe_stranded(facts), *describe_leftovers(facts)):
             run.print(Text(f"warning: {sentence}", style="bold yellow"))
         if options.dry_run:
             return

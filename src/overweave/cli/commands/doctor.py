@@ -17,6 +17,7 @@ from overweave.cli.execution.options import CHANGING_NETWORK, CHECKING_NETWORK, 
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.session import confirm, prompt_yes_no, show_report
 from overweave.cli.report import data, findings_text, not_asked, plan_text, text
+from overweave.cli.report.placements import projects_to_json, render_projects
 from overweave.core.errors import UsageError
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.wording import format_count, split_comma_list
@@ -51,13 +52,15 @@ def doctor(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
     Example: overweave doctor -H host1,host2
     """
     with start_run(c, options, skip_unreachable=True) as run:
-        checkup, _ = run.gather(examine.examine)
+        checkup, live = run.gather(examine.examine)
         missing = run.session.not_asked or UnreachableHosts()
         faults = add_silent_host_faults(checkup.faults, missing, run.session.fleet.control_plane)
         checkup = replace(checkup, faults=faults)
         show_report(
-            findings_text.render_checkup(checkup),
-            data.checkup_to_json(checkup) | not_asked.not_asked_to_json(missing),
+            Group(findings_text.render_checkup(checkup), *render_projects(live.facts)),
+            data.checkup_to_json(checkup)
+            | projects_to_json(live.facts)
+            | not_asked.not_asked_to_json(missing),
             options.json,
         )
         exit_unless(checkup.healthy)

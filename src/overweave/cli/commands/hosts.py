@@ -18,14 +18,17 @@ from overweave.cli.execution.session import Progress, refuse_if_alive
 from overweave.cli.report import data, plan_text, text
 from overweave.core.errors import UsageError
 from overweave.core.model import Fleet, Host
+from overweave.core.printable import to_safe_line
 from overweave.core.wording import split_comma_list
 from overweave.hosts import membership
 from overweave.hosts.deployment import preview_further_networks
 from overweave.hosts.membership import MembershipChange
+from overweave.hosts.projects import describe_departure
 from overweave.inventory.decode import decode_text
 from overweave.inventory.hosts_option import parse_host
 from overweave.inventory.yaml_text import find_host_lines
 from overweave.overlay.bench.untune import apply_untuning, plan_untuning
+from overweave.overlay.changes import apply_plan
 from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.steps import LeaveNetwork, Plan
 
@@ -111,11 +114,11 @@ def remove_host(
     """
     Take a host out of the overlay, and leave it as it was.
 
-    Refuses while a container of yours is on the overlay there. Removes what Overweave has put on the host,
-    and makes the other hosts forget it; nothing restarts there. With a cluster store, the host's engine
+    Refuses while a service or a container of yours is there. Removes all that Overweave has put there but
+    data, and makes the other hosts forget it; nothing restarts there. With a cluster store, the host's engine
     restarts without the cluster flags, and its registration and endpoints are removed from the store. With
-    --dead, only the other hosts change; if the host answers, the task refuses. At the end the other hosts
-    are tested.
+    --dead, only the other hosts change; if the host answers, the task refuses. At the end the other hosts are
+    tested.
 
     Example: overweave remove-host web4
     """
@@ -139,25 +142,35 @@ def remove_host(
                 if dead
                 else membership.plan_remove_live_host(session, name, disconnect=disconnect)
             )
-            plan = Plan(untuning.stages + plan.stages)
-            run.show(plan_text.render_plan(plan, among.names), data.plan(plan))
+            plan = Plan(untuning.stages + _plan_projects(run, name, dead=dead).stages + plan.stages)
+            run.show(
+                Group(plan_text.render_plan(plan, among.names), *_render_losses(run, name, dead=dead)),
+                data.plan(plan),
+            )
             return
+        of_projects, losses = Plan(), list[Text]()
 
         def confirm_and_untune(plan: Plan) -> None:
-            """Ask to confirm the removal, then revert the interface tuning that `overweave bench-overlay
-            --tune` left on the host."""
-            if plan := Plan(untuning.stages + plan.stages):
-                run.ask(
-                    plan_text.render_plan(plan, among.names), _format_removal_prompt(name, plan, dead=dead)
-                )
+            """Ask to confirm the removal. Then revert the interface tuning that `overweave bench-overlay
+            --tune` left on the host, and take the projects' files off it."""
+            nonlocal of_projects
+            of_projects, losses[:] = (
+                _plan_projects(run, name, dead=dead),
+                _render_losses(run, name, dead=dead),
+            )
+            if plan := Plan(untuning.stages + of_projects.stages + plan.stages):
+                preview = Group(plan_text.render_plan(plan, among.names), *losses)
+                run.ask(preview, _format_removal_prompt(name, plan, dead=dead))
                 apply_untuning(session, untuning)
+            if of_projects:
+                apply_plan(session, of_projects)
 
         result = (
             membership.remove_dead_host(session, name, known, confirm_and_untune, address=address)
             if dead
             else membership.remove_live_host(session, name, confirm_and_untune, disconnect=disconnect)
         )
-        result = replace(result, plan=Plan(untuning.stages + result.plan.stages))
+        result = replace(result, plan=Plan(untuning.stages + of_projects.stages + result.plan.stages))
         done = f"{name} is out of the overlay" if result.plan else f"nothing to do: no host knows {name}"
         if any(other.manager for other in wanted.hosts):
             # Otherwise the next deployment demotes it.
@@ -166,6 +179,7 @@ def remove_host(
         if dead and result.plan:
             _recommend_rotation(run, name)
         file = find_inventory_file(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config)
+        done = "".join(f"{loss.plain}\n" for loss in losses) + done
         _show_host_change(
             run, "host-removed", (name,), result, done + _format_inventory_edit_hint(file, known)
         )
@@ -201,11 +215,28 @@ def replace_host(c: FleetContext, host: str, options: Options = NEW_HOST_OPTIONS
         def confirm_plan(plan: Plan) -> None:
             """Show the plan, and ask the user to confirm that the old machine won't return."""
             if plan:
-                run.ask(run.render_plan(plan), _format_removal_prompt(known.name, plan, dead=True))
+                preview = Group(run.render_plan(plan), *_render_losses(run, known.name, dead=True))
+                run.ask(preview, _format_removal_prompt(known.name, plan, dead=True))
 
         result = membership.replace_dead_host(run.session, known.name, confirm_plan, address=address)
         _recommend_rotation(run, f"the old {known.name}")
         _show_host_change(run, "host-replaced", (known.name,), result, f"replaced: {known.name}")
+
+
+def _plan_projects(run: TaskRun, host: str, *, dead: bool) -> Plan:
+    """Plan what becomes of the projects on a host that leaves. Those of a dead one stay in `check`'s
+    report."""
+    if dead or not run.session.found.placements:
+        return Plan()
+    # Imported late: a fleet without projects does not wait for it.
+    from overweave.projects.hosts.departure import plan_departure
+
+    return plan_departure(run.session.found, host)
+
+
+def _render_losses(run: TaskRun, host: str, *, dead: bool) -> list[Text]:
+    sentences = describe_departure(run.session.found, host, is_dead=dead)
+    return [Text(to_safe_line(sentence, 500), style="bold yellow") for sentence in sentences]
 
 
 def _recommend_rotation(run: TaskRun, machine: str) -> None:

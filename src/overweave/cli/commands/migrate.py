@@ -21,6 +21,7 @@ from overweave.hosts.migrate.run import (
     plan_migration,
 )
 from overweave.hosts.migrate.turn import MigrationTurn
+from overweave.hosts.projects import describe_interruption
 from overweave.overlay.session import Session
 
 from .overlay import end_with
@@ -76,6 +77,8 @@ def _migrate_hosts(run: TaskRun, target_backend: str) -> None:
     if a connectivity test fails."""
     moves = plan_migration(run.session, target_backend)
     shown = migration.render_migration_plan(moves.findings, moves.turns, run.session.fleet.names)
+    for sentence in describe_interruption(run.session.found):
+        run.progress("", f"warning: {sentence}")
     if run.options.dry_run:
         run.show(shown, migration.migration_plan_to_json(target_backend, moves.findings, moves.turns))
         return

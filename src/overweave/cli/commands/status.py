@@ -14,6 +14,7 @@ from overweave.cli.execution.options import HOSTS, READING, READING_NETWORK, Opt
 from overweave.cli.execution.runner import start_run
 from overweave.cli.execution.session import open_session, show_report
 from overweave.cli.report import data, not_asked, status_verdict, text
+from overweave.cli.report.placements import projects_to_json, render_projects
 from overweave.core.errors import Refused
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.parallel import run_parallel
@@ -51,10 +52,17 @@ def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
             "healthy": state.healthy and not missing,
             "verdict": status_verdict.format_status_verdict(state, missing),
         }
-        report = Group(text.render_status(state), *status_verdict.render_status_footer(state, missing))
+        report = Group(
+            text.render_status(state),
+            *render_projects(facts),
+            *status_verdict.render_status_footer(state, missing),
+        )
         show_report(
             report,
-            data.status_to_json(state) | verdict_keys | not_asked.not_asked_to_json(missing),
+            data.status_to_json(state)
+            | projects_to_json(facts)
+            | verdict_keys
+            | not_asked.not_asked_to_json(missing),
             options.json,
         )
         exit_unless(not state.down)

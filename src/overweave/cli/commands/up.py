@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -13,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from rich.console import Group
 
+from overweave.agent.model.placement import make_empty_record
 from overweave.cli.execution import fleet
 from overweave.cli.execution.data_options import DATA_HELP, DataOptions, describe_stranded, read_choices
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
@@ -34,14 +36,16 @@ from overweave.cli.report.serialise import build_json_report
 from overweave.cli.report.truncation import MAX_REMINDER_LENGTH, summarize_containers
 from overweave.cli.shell.habits import ALL_SERVICES
 from overweave.core.compose import ComposeSource
-from overweave.core.errors import UsageError
+from overweave.core.errors import Refused, UsageError
 from overweave.core.files import write_atomically
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
 from overweave.core.protocols import Activity
 from overweave.inventory.compose.read import read_project_name, require_distinct_projects
+from overweave.projects.hosts.skipping import list_absent_services
+from overweave.projects.model import Bundle
 from overweave.projects.options import DRAIN_SECONDS, UpOptions
-from overweave.projects.placement import find_service, parse_places, parse_socket_users
+from overweave.projects.placement import Wishes, find_service, parse_places, parse_socket_users
 from overweave.projects.read import Reading, read_bundle
 from overweave.projects.steps import ServiceStep
 from overweave.remote.steps import Plan
@@ -53,7 +57,7 @@ if TYPE_CHECKING:
     from overweave.projects.up import UpPlan
 
 
-UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes")
+UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes", "skip_unreachable")
 
 
 @cluster_task(
@@ -168,6 +172,7 @@ def up(
         moved, use_data or (), start_empty or (), leave_data, replace_files or (), delete_files or ()
     )
     choices = read_choices(said, sources, bundles, wishes)
+    typed = dict(wishes)
     for source, bundle in zip(sources, bundles, strict=True):
         listed, given = dict(source.place), wishes[bundle.name]
         for name in (name for name in given if {*listed.get(name, given[name])} != {*given[name]}):
@@ -183,6 +188,10 @@ def up(
         from overweave.projects.up import plan_up, run_up
 
         session, summaries = run.session, run.note_projects(tuple(bundle.summary for bundle in bundles))
+        names = [bundle.name for bundle in bundles]
+        away = {name: wanted.host(name) for name in (run.skipped.names if run.skipped else ())}
+        if away:
+            bundles = _leave_out_absent(run, sources, bundles, wishes, reading)
         chosen = UpOptions(
             choices,
             pull,
@@ -193,6 +202,8 @@ def up(
             drain,
             forced={b.name: named.get(b.name, [*b.services]) for b in bundles} if force_recreate else {},
             kept_releases=keep_releases,
+            typed=typed,
+            away=away,
         )
         make_plan = partial(plan_up, session, bundles, wishes, chosen)
         if options.dry_run:
@@ -201,7 +212,9 @@ def up(
             planned.require_fitting_fleet(facts)
             main = deploy.build_deployment_plan(session, facts, replace_network=replaces, checked=checked)
             further = preview_further_networks(session, summaries, replace_network=replaces or planned.adopts)
-            plan = Plan(main.stages + further.stages + planned.plan.stages)
+            plan = Plan(
+                main.stages + further.stages + planned.plan_shutting_out(session).stages + planned.plan.stages
+            )
             run.show(
                 Group(
                     run.render_plan(plan, planned.list_warnings(facts)), *render_placements(planned.projects)
@@ -232,11 +245,12 @@ def up(
             run.show(text.render_proof(proof), report(check=None))
             progress("", f"{proof.summary}; no service was started")
             exit_unless(False)
-        names = [bundle.name for bundle in bundles]
+        run.comebacks.update(_list_comebacks(c, options, away, planned))
+        updated = [bundle.name for bundle in bundles]
         warnings = planned.list_warnings(session.found)
         ignored = {(bundle.name, name) for bundle in bundles for name in bundle.unselected}
         verdict = check_projects(
-            session, names, lambda: [*check_placements(session, names, ignored), *warnings]
+            session, updated, lambda: [*check_placements(session, updated, ignored), *warnings]
         )
         run.show(check_text.render_verdict(verdict), report(check=check_data.verdict_to_json(verdict)))
     if not fleet.read_inventory(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config).fleet:
@@ -245,6 +259,52 @@ def up(
     elif plan and verdict.healthy:
         progress("", "next: the tasks ps and logs show the services; check tests them")
     exit_unless(verdict.healthy)
+
+
+def _leave_out_absent(
+    run: TaskRun,
+    sources: Sequence[ComposeSource],
+    bundles: Sequence[Bundle],
+    wishes: Mapping[str, Wishes],
+    reading: Reading,
+) -> list[Bundle]:
+    """Return the projects without the services whose hosts are all skipped. Raises `Refused` if none is
+    left."""
+    away, remaining = run.skipped.names if run.skipped else (), []
+    for source, bundle in zip(sources, bundles, strict=True):
+        last = run.session.found.placements.get(bundle.name) or make_empty_record()["placement"]
+        if not (absent := list_absent_services(bundle, last, wishes[bundle.name], away)):
+            remaining.append(bundle)
+            continue
+        run.progress(
+            "", f"warning: no host of {', '.join(absent)} answers, so {bundle.name} is updated without that"
+        )
+        if others := [name for name in bundle.services if name not in absent]:
+            part = read_bundle(
+                source,
+                [*run.session.fleet.names, *away],
+                replace(reading, services=others, adds_dependencies=False),
+            )
+            remaining.append(
+                replace(part, fleet_socket=bundle.fleet_socket, socket_option=bundle.socket_option)
+            )
+    if not remaining:
+        raise Refused(
+            "all services are on hosts that don't answer", hint="`--place SERVICE=HOST` starts one elsewhere"
+        )
+    return remaining
+
+
+def _list_comebacks(
+    c: FleetContext, options: Options, away: Collection[str], planned: UpPlan
+) -> dict[str, str]:
+    """Return the command that brings each skipped host back."""
+    hosts = ("-H", ",".join(c.host_names)) if c.host_names else ()
+    inventory = ("--inventory", options.inventory) if options.inventory else ()
+    return dict.fromkeys(away, "overweave up") | {
+        host.name: shlex.join(("overweave", "add-host", host.name, *hosts, *inventory))
+        for host in planned.lost_hosts
+    }
 
 
 def _choose_projects(wanted: Fleet, files: list[str] | None, name: str) -> list[ComposeSource]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import field, replace
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from rich.console import Group, RenderableType
@@ -41,13 +41,15 @@ class TaskRun:
     """One run of a task: its connections to the hosts, its command-line options, and methods to ask the
     user and report results.
 
-    ``skipped`` are the hosts that ``--skip-unreachable`` left out.
+    ``skipped`` are the hosts that ``--skip-unreachable`` left out. ``comebacks`` has the command that
+    brings one back, unless that is `deploy-overlay`.
     """
 
     session: Session
     progress: Progress
     options: Options
     skipped: UnreachableHosts | None = None
+    comebacks: dict[str, str] = field(default_factory=dict)
 
     @property
     def skipped_data(self) -> dict[str, Any]:
@@ -176,9 +178,10 @@ def start_run(
         **session_options,
     ) as session:
         skipped = _skip_unreachable(session) if options.skip_unreachable else None
-        yield TaskRun(session, progress, options, skipped)
+        yield (run := TaskRun(session, progress, options, skipped))
         for name in skipped.names if skipped else ():
-            progress(name, "warning: it was skipped; when it is back, `overweave deploy-overlay` updates it")
+            command = run.comebacks.get(name, "overweave deploy-overlay")
+            progress(name, f"warning: it was skipped; when it is back, `{command}` updates it")
 
 
 def _skip_unreachable(session: Session) -> UnreachableHosts:

@@ -62,6 +62,10 @@ class RemovalInterface(ABC):
         unknown.
         """
 
+    def is_forgotten(self, facts: FleetFacts, name: str) -> bool:
+        """Return whether a host was removed as dead, and needs a repair before a deployment can add it."""
+        return False
+
     def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
         """Return the fleet with the roles that hosts have taken over through a removal plan."""
         return fleet

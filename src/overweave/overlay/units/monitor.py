@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from overweave.agent.model.records import Host, ProbeSettings, encode_json_word
 from overweave.core.command import Secret
+from overweave.core.errors import Refused
 from overweave.core.ip import is_ipv6
 from overweave.core.model import OWN_ADDRESS, Fleet, Monitor
 from overweave.core.render import render_template
@@ -139,6 +140,8 @@ def plan_monitor_update(facts: FleetFacts) -> Plan:
     fleet, monitor = facts.fleet, facts.fleet.monitor
     if monitor is None:
         return Plan()
+    if not (monitor.on and monitor.fleet_socket):
+        _require_unused_socket(facts)
     if not monitor.on:
         return plan_monitor_removal(facts, fleet.names, "no monitor is wanted")
     assert monitor.key
@@ -169,6 +172,17 @@ def plan_monitor_update(facts: FleetFacts) -> Plan:
     return make_plan(
         Stage("new monitors", tuple(new_monitor_steps)), Stage("monitors", tuple(existing_monitor_steps))
     )
+
+
+def _require_unused_socket(facts: FleetFacts) -> None:
+    """Raise `Refused` if a service would lose the fleet socket."""
+    for name, placement in facts.placements.items():
+        users = [] if placement["is_down"] else placement["fleet_socket"]
+        if users and any(host.monitor.has_socket for host in facts.hosts.values()):
+            raise Refused(
+                f"{', '.join(users)} of project {name} would lose the fleet socket, which the monitors feed",
+                hint="keep the monitors; or first run `overweave up --fleet-socket none` for that project",
+            )
 
 
 def plan_monitor_readdress(facts: FleetFacts, *, leaves_tunnel: bool = False) -> Plan:

@@ -109,9 +109,10 @@ class CaseFinder:
         hosts: Mapping[str, Sequence[str]],
         places: Places,
         namesake: Namesake | None,
+        kept: Mapping[str, Sequence[str]],
     ) -> None:
         self._bundle, self._states, self._hosts, self._places = bundle, states, hosts, places
-        self._namesake, self._placement = namesake, find_placement(states)
+        self._namesake, self._placement, self._kept = namesake, find_placement(states), kept
         self.storage = dict(bundle.storage)
         for key in filter(is_anonymous, places):
             name, target = split_anonymous_key(key)
@@ -128,6 +129,11 @@ class CaseFinder:
 
     def list_wanted_hosts(self, services: Collection[str]) -> list[str]:
         return [host for host in self._states if any(host in self._hosts[name] for name in services)]
+
+    def list_kept_holders(self, key: str, services: Collection[str]) -> list[str]:
+        """Return the skipped hosts on which the services go on with their own copy of some data."""
+        holders = self._places[key]["hosts"] if key in self._places else ()
+        return [host for host in holders if any(host in self._kept.get(name, ()) for name in services)]
 
     def _find_copies(self, key: str, *, is_writable: bool = True) -> dict[str, Copy]:
         copies = find_copies(self._states, key, self._places[key], is_writable=is_writable)
@@ -154,7 +160,8 @@ class CaseFinder:
         if all(copies[host].data.is_shared for host in wanted):
             holders = [copy for copy in holders if copy.state is State.VALID and not copy.data.is_shared]
             arriving = arriving if holders else []
-        leaving = [copy for copy in holders if copy.host not in wanted]
+        staying = {*wanted, *self.list_kept_holders(key, storage.services)}
+        leaving = [copy for copy in holders if copy.host not in staying]
         spares = [c for c in copies.values() if c.state in FOUND_BY_STATE and c.host not in wanted]
         situation = _find_situation(holders, leaving, arriving, spares, is_writable=storage.is_writable)
         situation = Situation.OTHER_PROJECT if other else situation

@@ -81,11 +81,12 @@ def plan_data(
     *,
     removes_orphans: bool = False,
     namesake: Namesake | None = None,
+    kept: Mapping[str, Sequence[str]] | None = None,
 ) -> DataPlan:
-    """Plan for services on these ``hosts``. Raises `Refused` unless the rules have an action for each
-    case."""
+    """Plan for services on these ``hosts``, which also stay on the skipped hosts in ``kept``. Raises
+    `Refused` unless the rules have an action for each case."""
     places = recall_places(states, bundle.storage)
-    finder = CaseFinder(bundle, states, hosts, places, namesake)
+    finder = CaseFinder(bundle, states, hosts, places, namesake, kept or {})
     decisions = []
     for case in finder.list_cases():
         is_settled = removes_orphans and case.situation is Situation.RENAMED_SERVICE
@@ -102,7 +103,11 @@ def plan_data(
         plan.wiped |= {(copy.host, key) for copy in copies if copy.data.loss == WIPED}
     for case, actions in decisions:
         _add_actions(plan, case, actions or {}, bundle, states)
-        _remember_case(plan, case, bundle, finder.list_wanted_hosts(case.services))
+        wanted = [
+            *finder.list_wanted_hosts(case.services),
+            *finder.list_kept_holders(case.key, case.services),
+        ]
+        _remember_case(plan, case, bundle, wanted)
     _settle_places(plan, states)
     _name_anonymous_volumes(plan, bundle, states, hosts)
     return plan

@@ -139,7 +139,12 @@ def _undo_release(
         removed = services.keys() - history["running"].keys() - {*former["services"], *left}
         wishes = {n: hosts for n, hosts in former["services"].items() if n in versions}
         undoing = UpOptions(
-            options.choices, seconds=options.seconds, drain=options.drain, time=options.time, undoes=True
+            options.choices,
+            seconds=options.seconds,
+            drain=options.drain,
+            time=options.time,
+            undoes=True,
+            away=options.away,
         )
         target = Target(history["current"], versions, removed)
         for plan in iter_return_plans(session, name, states, target, undoing, wishes, former["fleet_socket"]):

@@ -8,12 +8,32 @@ from overweave.projects.changes import find_last_deployment
 from overweave.projects.facts import States, find_placement
 from overweave.projects.model import Bundle
 from overweave.projects.options import UpOptions
+from overweave.projects.remote import RemoteProject
 from overweave.remote.steps import Stage
 
 from .history import Author, find_history, is_whole
 from .steps import BeginRelease, EndRelease, Subjects
 
 WHY = "a rollback needs it"
+
+
+def _make_beginning(project: RemoteProject, states: States, changing: Collection[str]) -> BeginRelease:
+    unrecorded = None
+    if not find_history(states)["running"] and is_whole(states):
+        built = {name for state in states.values() for name in state.record["built"]}
+        unrecorded = Subjects(find_placement(states)["services"], {}, sorted(built))
+    last = find_last_deployment(states)
+    deployer = Author(last["time"], last["who"]) if last else Author(0, "")
+    holders = [name for name, state in states.items() if state.has_record]
+    return BeginRelease(
+        next(iter(holders or states)), WHY, project, holders, sorted(changing), unrecorded, deployer
+    )
+
+
+def plan_first_release(project: RemoteProject, states: States) -> Stage:
+    """Return the stage that makes a release of what runs, if the project has none."""
+    begin = _make_beginning(project, states, ())
+    return Stage("former release", (begin,) if begin.unrecorded else ())
 
 
 def plan_release_stages(
@@ -34,16 +54,7 @@ def plan_release_stages(
     if not (has_changes or is_open or has_other_limit or (target and target.number != history["current"])):
         return Stage("former release", ()), Stage("release", ())
     host = next(iter(hosts.values()), list(states))[0]
-    unrecorded = None
-    if not history["running"] and is_whole(states):
-        built = {name for state in states.values() for name in state.record["built"]}
-        unrecorded = Subjects(find_placement(states)["services"], {}, sorted(built))
-    last = find_last_deployment(states)
-    deployer = Author(last["time"], last["who"]) if last else Author(0, "")
-    holders = [name for name, state in states.items() if state.has_record]
-    begin = BeginRelease(
-        holders[0] if holders else host, WHY, bundle.remote, holders, sorted(changing), unrecorded, deployer
-    )
+    begin = _make_beginning(bundle.remote, states, changing)
     mounted = {name: list(service.volume_images.values()) for name, service in bundle.services.items()}
     end = EndRelease(
         host,
@@ -57,5 +68,5 @@ def plan_release_stages(
         bundle.path,
         options.kept_releases,
     )
-    has_former = has_changes and (history["running"] or unrecorded)
+    has_former = has_changes and (history["running"] or begin.unrecorded)
     return Stage("former release", (begin,) if has_former else ()), Stage("release", (end,))

@@ -183,10 +183,10 @@ class EngineApi:
         with self._api_call(f"restarting container {name}") as client:
             client.end_gracefully(name, "restart")
 
-    def remove_container(self, name: str) -> None:
+    def remove_container(self, name: str, *, keeps_volumes: bool = False) -> None:
         # 409: "removal of container … is already in progress", which ends the same way.
         with self._api_call(f"removing container {name}", fine=(404, 409)) as client:
-            client.remove_container(name, force=True, v=True)
+            client.remove_container(name, force=True, v=not keeps_volumes)
 
     def end_container(self, name: str) -> None:
         """Kill a container that was created with auto-remove, and wait until it is gone."""

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import KW_ONLY, field, replace
 from functools import cached_property
 
+from overweave.agent.model.placement import Placement, make_empty_record
 from overweave.core.findings import Finding
 from overweave.core.former_fields import keep_former_fields
 from overweave.core.frozen import frozen
@@ -19,6 +20,7 @@ from overweave.remote.packages import DockerOffer
 from .base.parts import FactsWithParts
 from .docker.engine import Engine
 from .host import HostFacts
+from .installed.projects import merge_placements
 from .machine import Machine
 
 
@@ -79,6 +81,18 @@ class FleetFacts(FactsWithParts):
     def engines(self) -> Mapping[str, Engine]:
         """The installed engines by host, whether they run or not."""
         return {name: host.engine for name, host in self.hosts.items() if isinstance(host.engine, Engine)}
+
+    @cached_property
+    def placements(self) -> Mapping[str, Placement]:
+        """Where the services and the data of each project are that `up` has started."""
+        found = {name: host.projects.records for name, host in self.hosts.items()}
+        placements = {
+            project: merge_placements(
+                {name: own.get(project) or make_empty_record() for name, own in found.items()}
+            )
+            for project in sorted({project for records in found.values() for project in records})
+        }
+        return {project: placement for project, placement in placements.items() if placement["serial"]}
 
     @property
     def ipv4_addresses(self) -> set[str]:

@@ -32,12 +32,22 @@ from .docker.docker_unit import DockerUnit
 from .docker.engine import Container, DaemonJson, Engine, NetworkFact
 from .docker.engine_death import await_engine
 from .docker.peers import Peers
-from .installed import address_unit, boot_unit, declared_networks, monitor, mtu_probing, openings, tunnel
+from .installed import (
+    address_unit,
+    boot_unit,
+    declared_networks,
+    monitor,
+    mtu_probing,
+    openings,
+    projects,
+    tunnel,
+)
 from .installed.address_unit import AddressUnit
 from .installed.boot_unit import BootUnit
 from .installed.declared_networks import DeclaredState
 from .installed.monitor import MonitorFacts
 from .installed.openings import Openings
+from .installed.projects import ProjectFacts
 from .installed.tunnel import TunnelFacts
 from .needed_subnets import NeededSubnet
 from .net import interfaces, routing
@@ -74,6 +84,7 @@ QUESTIONS: dict[str, Question[Any]] = {
     "python": python.question,
     "monitor": monitor.question,
     "openings": openings.question,
+    "projects": projects.question,
 }
 """The question for each field of `HostFacts` that needs nothing else."""
 PARTS = "parts"
@@ -120,6 +131,7 @@ class HostFacts(FactsWithParts):
     mtu_probing: bool = False
     openings: Openings = field(default_factory=Openings)
     package_manager: str = ""
+    projects: ProjectFacts = field(default_factory=ProjectFacts)
 
     @cached_property
     def known(self) -> tuple[NeededSubnet, ...]:

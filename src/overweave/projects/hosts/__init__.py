@@ -1,0 +1,1 @@
+"""The projects' part when a host is emptied, skipped, lost or removed."""

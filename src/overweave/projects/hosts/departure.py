@@ -1,0 +1,50 @@
+"""Plans what becomes of the projects on a host that leaves the fleet. Pure."""
+
+from __future__ import annotations
+
+import time
+
+from overweave.core.frozen import frozen
+from overweave.projects.remote import RemoteProject
+from overweave.projects.steps import ProjectStep, RecordPlacement
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.steps import Plan, Stage, make_plan
+from overweave.remote.steps.context import StepContext
+
+
+@frozen
+class RemoveSecrets(ProjectStep):
+    def __str__(self) -> str:
+        return f"remove the files, secrets and releases of {self.project.name}, and keep its data"
+
+    def run(self, context: StepContext) -> None:
+        self._call(context, "remove_secrets")
+
+
+def plan_departure(facts: FleetFacts, host: str) -> Plan:
+    """Take the host out of the placements, and the projects' files off it. A service with data stays placed
+    there, so that `up` does not start it empty elsewhere."""
+    records, removals = [], []
+    for name, placement in facts.placements.items():
+        project, why = RemoteProject(name), f"{host} leaves"
+        keeping = {
+            s for place in placement["data"].values() if host in place["hosts"] for s, _ in place["mounts"]
+        }
+        services = {
+            service: [other for other in hosts if other != host or service in keeping]
+            for service, hosts in placement["services"].items()
+        }
+        if services != placement["services"]:
+            placement = placement | {
+                "services": {service: hosts for service, hosts in services.items() if hosts},
+                "serial": placement["serial"] + 1,
+                "written": time.time(),
+            }
+            holders = (other for other, own in facts.hosts.items() if name in own.projects.records)
+            records += [
+                RecordPlacement(h, why, project, {"placement": placement, "host": h}) for h in holders
+            ]
+        record = facts.hosts[host].projects.records.get(name)
+        if record and (record["started"] or record["history"]["serial"] or not record["data"]):
+            removals.append(RemoveSecrets(host, why, project))
+    return make_plan(Stage("placement", tuple(records)), Stage("projects", tuple(removals)))

@@ -1,0 +1,76 @@
+"""Says what becomes of the services of hosts that a run skips. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from overweave.agent.model.placement import Placement
+from overweave.projects.facts import States
+from overweave.projects.model import Bundle
+
+Hosts = Mapping[str, Sequence[str]]
+"""Hosts by service."""
+
+
+def _find_wanted_hosts(bundle: Bundle, last: Placement, wishes: Hosts) -> Hosts:
+    """Return where the services belong, unless they are new. Tied ones follow the one that the user
+    places."""
+    wanted: dict[str, Sequence[str]] = {}
+    for group in bundle.summary.groups:
+        known = (
+            hosts[name] for hosts in (wishes, last["services"]) for name in group.services if name in hosts
+        )
+        if found := next(known, None):
+            wanted |= {name: found for name in group.services if name in bundle.services}
+    return wanted
+
+
+def list_absent_services(bundle: Bundle, last: Placement, wishes: Hosts, away: Collection[str]) -> list[str]:
+    """Return the services all of whose hosts are ``away``."""
+    return [name for name, hosts in _find_wanted_hosts(bundle, last, wishes).items() if {*hosts} <= {*away}]
+
+
+def find_kept_hosts(bundle: Bundle, last: Placement, wishes: Hosts, away: Collection[str]) -> Hosts:
+    """Return the skipped hosts on which each service stays placed."""
+    return {
+        name: [host for host in hosts if host in away and host in last["services"].get(name, ())]
+        for name, hosts in _find_wanted_hosts(bundle, last, wishes).items()
+    }
+
+
+def find_hosts_behind(
+    last: Placement, placed: Hosts, updated: Hosts, away: Collection[str]
+) -> dict[str, list[str]]:
+    """Return the hosts of each service that have missed a run, and that this one has not ``updated``."""
+    behind = {
+        name: sorted({*last["behind"].get(name, ()), *away}.intersection(hosts) - {*updated.get(name, ())})
+        for name, hosts in placed.items()
+    }
+    return {name: hosts for name, hosts in behind.items() if hosts}
+
+
+def find_abandoned_hosts(last: Placement, placed: Hosts, states: States) -> dict[str, list[str]]:
+    """Return the hosts that each service with data has left while they were away, until they are seen without
+    its containers."""
+    writers = {*last["stateful"], *(name for place in last["data"].values() for name, _ in place["mounts"])}
+    abandoned = {}
+    for name in sorted(writers | last["abandoned"].keys()):
+        cleared = {host for host, state in states.items() if not state.list_containers(name)}
+        earlier = {*last["abandoned"].get(name, ())} - cleared
+        missing = {*last["services"].get(name, ())} - states.keys()
+        if hosts := (earlier | missing) - {*placed.get(name, ())}:
+            abandoned[name] = sorted(hosts)
+    return abandoned
+
+
+def describe_abandonment(last: Placement, placement: Placement, away: Collection[str]) -> Iterator[str]:
+    """Yield a note on each service that this run takes from a host which may still run it."""
+    for name, hosts in placement["abandoned"].items():
+        for host in (host for host in hosts if host not in last["abandoned"].get(name, ())):
+            if host in away:
+                yield f"{host} is removed from the networks as dead, because it has the old {name}"
+            else:
+                yield (
+                    f"if {host} returns, clients reach its old {name}, too: name it, and add "
+                    "--skip-unreachable"
+                )

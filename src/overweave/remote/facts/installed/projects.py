@@ -1,0 +1,82 @@
+"""What a host has recorded of the projects that `up` has started, and whether it is drained."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import field
+
+from overweave.agent.model.placement import (
+    DRAIN_FILE,
+    STATE_FOLDER,
+    DataPlace,
+    Drain,
+    Placement,
+    ProjectRecord,
+    complete_record,
+)
+from overweave.core.command import CommandResult, query_file, query_script
+from overweave.core.frozen import frozen
+from overweave.remote.facts.base.parsing import PARSE_ERRORS
+from overweave.remote.facts.base.question import define_question
+
+RECORDS_SCRIPT = """\
+cd "$1" 2> /dev/null || exit 0
+for file in *.json; do
+  [ ! -f "$file" ] || { printf '%s ' "${file%.json}" && cat "./$file" && echo; }
+done
+"""
+
+
+@frozen
+class ProjectFacts:
+    """``unreadable`` has the projects whose records are damaged, or those of a newer Overweave."""
+
+    records: Mapping[str, ProjectRecord] = field(default_factory=dict, repr=False)
+    unreadable: tuple[str, ...] = ()
+    drain: Drain | None = None
+
+
+@define_question(query_script(RECORDS_SCRIPT, STATE_FOLDER), query_file('cat "$1"', DRAIN_FILE))
+def question(listed: CommandResult, drain: CommandResult) -> ProjectFacts:
+    records, unreadable = {}, []
+    for name, _, text in (line.partition(" ") for line in listed.stdout.splitlines() if line):
+        try:
+            record = complete_record(json.loads(text))
+            merge_placements({"": record})
+            records[name] = record
+        except PARSE_ERRORS:
+            unreadable.append(name)
+    return ProjectFacts(records, tuple(unreadable), json.loads(drain.stdout) if drain.stdout else None)
+
+
+def merge_placements(records: Mapping[str, ProjectRecord]) -> Placement:
+    """Return the newest placement in the records of some hosts, with the names that these have in this
+    run."""
+    newest = max(
+        (record["placement"] for record in records.values()),
+        key=lambda found: (found["serial"], found["written"]),
+    )
+    names = {
+        record["host"]: host
+        for host, record in records.items()
+        if record["host"] not in records or record["placement"] == newest
+    }
+    names |= {host: host for host, record in records.items() if record["host"] == host}
+
+    def rename(hosts: list[str]) -> list[str]:
+        return [names.get(host, host) for host in hosts]
+
+    def rename_all(services: dict[str, list[str]]) -> dict[str, list[str]]:
+        return {service: rename(hosts) for service, hosts in services.items()}
+
+    def rename_place(place: DataPlace) -> DataPlace:
+        hosts, following, outdated = (sorted(rename(place[key])) for key in ("hosts", "next", "outdated"))
+        return place | {"hosts": hosts, "next": following, "outdated": outdated}
+
+    return newest | {
+        "services": rename_all(newest["services"]),
+        "behind": rename_all(newest["behind"]),
+        "abandoned": rename_all(newest["abandoned"]),
+        "data": {key: rename_place(place) for key, place in newest["data"].items()},
+    }

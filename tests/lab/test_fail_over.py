@@ -1,0 +1,79 @@
+"""The host of a database dies, the database fails over, and the host returns, while a client calls."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+import pytest
+from tests.lab import drill
+from tests.lab.marks import CURRENT
+from tests.lab.projects import SERVER, Project, create_project_bed
+
+from overweave.lab import faults
+from overweave.lab.waiting import wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+SHOP = (
+    SERVER
+    + """\
+services:
+  db: {<<: *server, volumes: ["data:/www"], restart: always}
+  web: {<<: *server, command: httpd -f, environment: [VERSION], restart: always}
+  client:
+    <<: *server
+    command: >
+      sh -c 'while sleep 0.2; do for server in $$(nslookup -type=a db. | sed -n "3,\\$$s/^Address: //p"); do
+      wget -qT 1 -O- $$server/row 2> /dev/null; done; done'
+volumes: {data: }
+"""
+)
+
+
+# A swarm's gossip takes a removed node back after a partition.
+@pytest.mark.parametrize(
+    ("backend", "fault"), [("routed", "power loss"), ("routed", "partition"), ("swarm", "power loss")]
+)
+def test_no_request_reaches_the_old_database_after_a_fail_over(tmp_path, backend, fault):
+    with create_project_bed(CURRENT, tmp_path) as bed:
+        shop, lost = Project(bed, "shop"), bed.hosts[2]
+
+        def list_answers():
+            return shop.on(1, "docker logs shop-client-1").split()
+
+        shop.write({"compose.yaml": SHOP, ".env": "VERSION=1\n"})
+        shop.up(f"--backend={backend}", *shop.place(db=3, web=23)).ok()
+        shop.on(3, "docker exec shop-db-1 sh -c 'echo old > /www/row'")
+        wait_for(lambda: "old" in list_answers(), 30, "an answer")
+        if fault == "partition":
+            lost.run(("iptables", "-w", "-I", "INPUT", "-i", "eth0", "-j", "DROP"))
+            faults.cut_off_peers(lost, *(str(host.address) for host in bed.hosts[:2]))
+        else:
+            drill.power_off_hosts([lost])
+
+        shop.write({".env": "VERSION=2\n"})
+        assert "no host of db answers" in shop.up("--skip-unreachable").ok().err
+        assert shop.on(2, "docker exec shop-web-1 sh -c 'echo $VERSION'") == "2\n"
+        assert "--start-empty db" in shop.up("--skip-unreachable", *shop.place(db=2)).said
+        said = shop.up("--skip-unreachable", *shop.place(db=2), "--leave-data").ok().err
+        shop.on(2, "docker exec shop-db-1 sh -c 'echo restored > /www/row'")
+        before = len(list_answers())
+
+        if fault == "partition":
+            lost.run(("iptables", "-w", "-D", "INPUT", "-i", "eth0", "-j", "DROP"))
+            faults.clear_faults(lost)
+        else:
+            drill.power_on_hosts([lost])
+        # That leaves the host time to start its containers, and to call its peers.
+        wait_for(lambda: len(list_answers()) > before + 200, 150, "answers for 40 s")
+        assert {*list_answers()[before:]} == {"restored"}
+
+        bed.run(*shlex.split(re.findall("`overweave (add-host .*?)`", said)[0]), "--yes").ok()
+        assert "placement.behind" in bed.run("check", *shop.hosts, "--json").out
+        shop.up().ok()
+        assert "placement.behind" not in bed.run("check", *shop.hosts, "--json").ok().out
+        assert shop.list_containers().keys() == {"client@1", "db@2", "web@2", "web@3"}
+        assert shop.on(3, "docker exec shop-web-1 sh -c 'echo $VERSION'") == "2\n"
+        assert shop.on(3, "cat /var/lib/docker/volumes/shop_data/_data/row") == "old\n"
+        assert {*list_answers()[before:]} == {"restored"}
