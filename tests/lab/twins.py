@@ -16,10 +16,10 @@ def read_files(container, top):
     if not (data := docker("cp", f"{container}:{top}", "-")):
         return {}
     archive = tarfile.open(fileobj=io.BytesIO(data))
-    return {
-        m.name: [m.mode & 0o100, archive.extractfile(m).read().decode() if m.isfile() else m.linkname]
-        for m in archive
-    }
+    # A file that a release keeps has two names, so the archive has its second mount as a hard link.
+    def read(m):
+        return archive.extractfile(m).read().decode() if m.isfile() or m.islnk() else m.linkname
+    return {m.name: [m.mode & 0o100, read(m)] for m in archive.getmembers()}
 ids = docker("ps", "-aq", "-f", f"label=com.docker.compose.project={sys.argv[1]}").decode().split()
 print(json.dumps([
     {
