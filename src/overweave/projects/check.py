@@ -89,7 +89,9 @@ def check_placements(
 
 
 def _find_unfinished(project: str, states: States, ignored: Container[tuple[str, str]]) -> Iterator[Finding]:
-    history = max((state.record["history"] for state in states.values()), key=lambda found: found["serial"])
+    from .releases.history import find_history
+
+    history = find_history(states)
     begun = {*history["unfinished"], *(name for state in states.values() for name in state.record["journal"])}
     names = sorted(name for name in begun if (project, name) not in ignored)
     if names and not any(state.record["placement"]["is_down"] for state in states.values()):

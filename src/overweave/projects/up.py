@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 
 from overweave.agent.model.placement import make_empty_record
-from overweave.agent.model.releases import make_release_tag
+from overweave.agent.model.releases import collect_image_contents, make_release_tag
 from overweave.agent.model.shipping import DATABASE, READ_ONLY, WRITABLE, WRITE
 from overweave.core.errors import OverweaveError, Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
@@ -212,8 +212,7 @@ def _gather_states(
     session: Session, bundle: Bundle, engines: Sequence[str], wishes: Wishes, target: Target | None
 ) -> dict[str, HostState]:
     services, folder = bundle.services, choose_folder(bundle)
-    versions = target.versions.values() if target else ()
-    contents = {content for version in versions for found in version["images"].values() for content in found}
+    contents = collect_image_contents(target.versions.values() if target else ())
     arguments = {
         "folder": folder,
         "mounts": {

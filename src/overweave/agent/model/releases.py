@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import TYPE_CHECKING, TypedDict
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 KEPT_RELEASES = 3
 TAG_REPOSITORY = "overweave-releases"
@@ -64,6 +67,10 @@ def list_versions(history: History) -> list[Version]:
     """Return all versions whose files and images must be kept."""
     released = (version for release in history["releases"] for version in release["versions"].values())
     return [*history["running"].values(), *released]
+
+
+def collect_image_contents(versions: Iterable[Version]) -> set[str]:
+    return {content for version in versions for found in version["images"].values() for content in found}
 
 
 def make_release_tag(project: str, content: str) -> str:

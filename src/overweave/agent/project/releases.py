@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from overweave.agent.model.releases import (
     TAG_REPOSITORY,
     History,
+    collect_image_contents,
     list_versions,
     make_empty_history,
     make_release_tag,
@@ -36,7 +37,7 @@ def update_history(project: HostProject, history: History, prunes: bool) -> None
     project.save_record()
     if prunes:
         versions = list_versions(history)
-        contents = {content for v in versions for found in v["images"].values() for content in found}
+        contents = collect_image_contents(versions)
         prune_snapshots(project, {version["snapshot"] for version in versions})
         _prune_images(project, in_use | contents, {name for version in versions for name in version["names"]})
 

@@ -111,6 +111,7 @@ def rollback(
             f"{n} is not in that release, and stays because it has data"
             for n in sorted(list_stateful(states).intersection(target.removed))
         )
+        warnings = [Text(f"warning: {note}", style="yellow") for note in notes]
         subject = f"{', '.join(named)} of {name}" if named else name
         goal = f"release {to or target.number}" if to or not named else "the version before"
         chosen = UpOptions(seconds=timeout, time=time.time(), drain=max(0, drain))
@@ -125,7 +126,7 @@ def rollback(
             preview = Group(
                 plan_text.render_applied_plan(planned.plan, session.fleet.names),
                 summarize_placements(planned.projects),
-                *(Text(f"warning: {note}", style="yellow") for note in notes),
+                *warnings,
             )
             run.ask(preview, f"This returns {subject} to {goal}." if planned.plan else "")
             try:
@@ -135,7 +136,6 @@ def rollback(
                 raise
         plan = make_plan(*stages)
         if options.dry_run:
-            warnings = (Text(f"warning: {note}", style="yellow") for note in notes)
             run.show(Group(run.render_plan(plan), *warnings), report_data.plan(plan, placements=placements))
             return
         run.progress("", f"{subject} is back at {goal}")
