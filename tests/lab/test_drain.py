@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.lab import drill
 from tests.lab.marks import CURRENT
 from tests.lab.projects import SERVER, Project, create_project_bed
+
+from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
@@ -62,9 +65,12 @@ def test_host_is_drained_rebooted_filled_again_and_removed(tmp_path, backend):
         assert shop.on(2, "docker exec shop-db-1 cat /www/row; cat conf/a") == "row\nsettings"
         assert "which is drained" in shop.up(*shop.place(web=23)).said
 
-        drill.power_off_hosts(bed.hosts[2:], hard=False)
-        drill.power_on_hosts(bed.hosts[2:])
-        run("drain", third, "--undo", "--move-data", "shop/db").ok()
+        with ThreadPoolExecutor() as pool:
+            maintenance = pool.submit(run, "runbook.maintain-host", third, "--move-data", "shop/db")
+            # A lab host that reboots stays off.
+            wait_for(lambda: maintenance.done() or not bed.hosts[2].running, 150, "the reboot")
+            drill.power_on_hosts(bed.hosts[2:])
+        assert "step 3 of 4, reboot" in maintenance.result().ok().err
         assert shop.list_containers().keys() == {"client@1", "db@3", "web@3"}
         assert {*shop.on(1, "docker logs shop-client-1").split()[before:]} == {"served"}
         status = json.loads(bed.run("status", *shop.hosts, "--json").out)

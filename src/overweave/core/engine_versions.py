@@ -10,6 +10,9 @@ FIRST_WITHOUT_A_STORE = (22, 6)
 """The first Docker without support for a cluster store: 23.0, whose betas were numbered 22.06."""
 FIRST_WITH_ENGINE_ID_FILE = (22, 6)
 """The first Docker that keeps its ID in the file engine-id of its data root: 23.0 (moby/moby#43555)."""
+FIRST_HARMED_BY_RELOAD, FIRST_RELOADING_ADDRESSES = (28,), (29, 3)
+"""Between them, a reload loses the engine's addresses, and no container with `host-gateway` starts until it
+restarts (moby/moby#52060)."""
 
 
 def parse_docker_version(text: str) -> tuple[int, ...]:

@@ -44,3 +44,9 @@ def make_container_name(prefix: str, host: str) -> str:
     """Return ``PREFIX-HOST`` as a valid container name. If ``host`` is an IPv6 address, its colons become
     hyphens."""
     return make_valid_name(f"{prefix}-{host.replace(':', '-')}")
+
+
+def may_begin_an_id(name: str) -> bool:
+    """Return whether a network's name is at risk of matching the beginning of some network's ID, which Docker
+    tries if it knows no such name. IDs are hexadecimal, or of base 36 in a swarm."""
+    return re.fullmatch(r"[a-z0-9]{1,6}", name) is not None

@@ -24,7 +24,7 @@ from overweave.overlay.fleet_networks import list_anchored_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.open_firewalls import gather_firewall_rules
-from overweave.overlay.planning.abandoned import plan_old_copy_removal
+from overweave.overlay.planning.abandoned import plan_readmission
 from overweave.overlay.planning.leaving import LEAVE_REASON
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.proof_record import find_unproven_networks
@@ -32,6 +32,7 @@ from overweave.overlay.session import Session
 from overweave.overlay.tunnel import phases as tunnel
 from overweave.overlay.tunnel.connections import find_lost_host_address
 from overweave.overlay.units import monitor, mtu_probing
+from overweave.overlay.units.fence import list_fenced_hosts
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.docker import networks
 from overweave.remote.facts.fleet import FleetFacts
@@ -39,7 +40,7 @@ from overweave.remote.facts.live import Live
 from overweave.remote.steps import Plan, Stage
 
 from .deployment import deploy_all_networks
-from .projects import list_abandoned_hosts, require_empty_host
+from .projects import has_services, list_abandoned_hosts, require_empty_host
 
 MAX_REMOVAL_ROUNDS = 4
 """How many plans may follow each other until no host knows the removed one: a late packet can bring FDB
@@ -105,13 +106,13 @@ def add_hosts(
 def _readmit_hosts(session: Session, names: Collection[str], before_apply: BeforeApply) -> Plan:
     """Let those hosts join again that a fail-over has shut out, and that still take themselves for members.
     Return the applied plan."""
-    if not (names := list_abandoned_hosts(session.found).intersection(names)):
+    if not (names := (list_abandoned_hosts(session.found) | list_fenced_hosts(session.found)) & {*names}):
         return Plan()
     backend, stages, done = backend_of(session.fleet), list[Stage](), Done()
     while any(backend.removal.is_forgotten(session.found, name) for name in names):
         checkup, live = examine(session)
         own = [fault for fault in checkup.faults if fault.finding.host in names]
-        plan = plan_old_copy_removal(live.facts) or backend.checks.first_repair(
+        plan = plan_readmission(live.facts) or backend.checks.first_repair(
             session, live.facts, own, done.steps
         )
         if not plan or plan.stages[0] in stages:
@@ -209,11 +210,22 @@ def plan_remove_dead_host(
     ``host`` is the dead host's inventory entry, if any; ``address`` is its old address, if the user named
     it.
     """
-    plan, address = plan_remove_traces(session, name, host, address=address)
+    plan, address = _plan_forgetting(session, name, host, address=address)
     plan = Plan(plan.stages + monitor.plan_monitor_host_removal(session.found, name, address).stages)
     return _add_firewall_stages(
         session, session.found, plan, name, address, host.access.address if host else name
     ), address
+
+
+def _plan_forgetting(
+    session: Session, name: str, host: Host | None, *, address: str = ""
+) -> tuple[Plan, str]:
+    """Like `plan_remove_traces`, but first shut the host out if it may return with services of projects."""
+    plan, address = plan_remove_traces(session, name, host, address=address)
+    if not has_services(session.found, {name, address, host.name if host else name}):
+        return plan, address
+    shutting_out = backend_of(session.fleet).removal.plan_shut_out(session.found, address)
+    return Plan(shutting_out.stages + plan.stages), address
 
 
 def plan_remove_traces(
@@ -255,7 +267,7 @@ def remove_dead_host(
 def plan_replace_host(session: Session, name: str, *, address: str = "") -> tuple[Plan, Plan, str]:
     """Plan replacing a dead machine by a new one of the same name. Return the removal plan, the deployment
     plan and the old machine's address."""
-    removal_plan, address = plan_remove_traces(session, name, session.fleet.host(name), address=address)
+    removal_plan, address = _plan_forgetting(session, name, session.fleet.host(name), address=address)
     session.continue_with(backend_of(session.fleet).removal.with_successor(session.fleet, name, removal_plan))
     return removal_plan, plan_add_hosts(session, (name,), after=removal_plan), address
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from shlex import quote
 
 from overweave.agent.model.placement import ROOT, Placement
@@ -28,6 +28,14 @@ def list_abandoned_hosts(facts: FleetFacts) -> set[str]:
     return {
         host for found in facts.placements.values() for hosts in found["abandoned"].values() for host in hosts
     }
+
+
+def has_services(facts: FleetFacts, names: Collection[str]) -> bool:
+    """Return whether a host with one of these names has services of some project, or their old copies."""
+    placed = {
+        host for found in facts.placements.values() for hosts in found["services"].values() for host in hosts
+    }
+    return not (placed | list_abandoned_hosts(facts)).isdisjoint(names)
 
 
 def _list_running_projects(facts: FleetFacts) -> list[str]:

@@ -22,13 +22,13 @@ from overweave.remote.steps import (
     Step,
     WriteSecret,
 )
-from overweave.remote.steps.base import AgentUpdate
+from overweave.remote.steps.base import AgentUpdate, SwarmChange
 from overweave.remote.steps.monitor import StartMonitor
 
 from .engines import python
 from .interface.lookup import backend_of
 from .planning import gateway_bridge
-from .planning.abandoned import plan_old_copy_removal
+from .planning.abandoned import plan_readmission
 from .planning.network import LEFTOVER_PROBE_REASON
 from .preflight.checks import run_preflight_checks
 from .tunnel import move
@@ -75,7 +75,7 @@ def plan_deployment(
             else plan_firewall_closing(facts, opened)
         )
         plan = Plan(opened.stages + plan.stages + closed.stages)
-    return Plan(plan_old_copy_removal(facts).stages + _enable_rollback(plan, facts).stages)
+    return Plan(plan_readmission(facts).stages + _enable_rollback(plan, facts).stages)
 
 
 def _add_tunnel_and_monitors(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:
@@ -118,7 +118,7 @@ def check_other_hosts_unchanged(plan: Plan, target_hosts: Collection[str]) -> li
     """Return a refusal for each step that would change a host outside ``target_hosts``.
 
     Steps are exempt if they only update boot units, the monitor, or the settings of a tunnel or routed
-    network, or remove containers left by a connectivity test.
+    network, promote a worker, or remove containers left by a connectivity test.
     """
     return [
         Refused(f"another host would be changed: {step} ({step.why})", host=step.host, hint=DEPLOY_FLEET_HINT)
@@ -134,6 +134,8 @@ def _is_allowed_on_other_host(step: Step) -> bool:
             return step.unit in (boot_unit.UNIT, address_unit.UNIT)
         case InstallTunnel():
             return bool(step.previous)
+        case SwarmChange() if step.adds_manager:
+            return True
         case ClosePorts() | StartMonitor():
             return True
         case AgentUpdate():

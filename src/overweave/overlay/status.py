@@ -80,6 +80,7 @@ class State:
     """What is wrong with each host's monitor, "" if it runs. Empty in a fleet without monitors."""
     data: Mapping[str, object] = field(default_factory=dict)
     addresses: tuple[AddressUse, ...] = ()
+    warnings: tuple[str, ...] = ()
 
     @property
     def healthy(self) -> bool:
@@ -131,6 +132,7 @@ def summarize(facts: FleetFacts) -> State:
         monitors={name: describe_stopped_monitor(facts.hosts[name].monitor) for name in monitored},
         data=backend_of(facts.fleet).traits.data,
         addresses=tuple(count_address_use(facts)),
+        warnings=tuple(status.warnings),
     )
 
 

@@ -43,9 +43,10 @@ def run_in_container(
     variables: Mapping[str, str],
     *,
     terminal: bool,
+    source: int = 0,
 ) -> int:
     """Run `docker exec` or `docker compose run` with this program's input and output, and return its exit
-    code."""
+    code. ``source`` is the file descriptor of the input."""
     size = os.get_terminal_size() if terminal else None
     with (
         RemoteProject(project).open(
@@ -58,7 +59,7 @@ def run_in_container(
         ) as request,
         _hand_over_terminal(request) if terminal else contextlib.nullcontext(),
     ):
-        threading.Thread(target=_pass_input, args=(request,), daemon=True).start()
+        threading.Thread(target=_pass_input, args=(request, source), daemon=True).start()
         while (frame := request.receive())[0] != ANSWER:
             stream = sys.stdout.buffer if frame[0] == DATA else sys.stderr.buffer
             stream.write(frame[1])
@@ -66,9 +67,9 @@ def run_in_container(
     return int(frame[1])
 
 
-def _pass_input(request: Request) -> None:
+def _pass_input(request: Request, source: int) -> None:
     with contextlib.suppress(OSError):
-        while (chunk := os.read(0, CHUNK_BYTES)) and request.send(DATA, chunk):
+        while (chunk := os.read(source, CHUNK_BYTES)) and request.send(DATA, chunk):
             pass
     request.send(END)
 

@@ -10,8 +10,11 @@ from typing import NamedTuple
 from overweave.agent.model.needs import Holder, Ports
 from overweave.core.declared_networks import PREDEFINED_NETWORKS
 from overweave.core.errors import Refused
+from overweave.core.findings import Finding, error, warning
 from overweave.core.printable import to_safe_line
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.steps import abbreviate_names
 
 from .data.plan import DataPlan
 from .facts import States
@@ -138,7 +141,8 @@ class ObstacleFinder:
                 host=host,
                 hint="replicas count for each host: take one, and place the service on more hosts",
             )
-        for address in {ports.address for ports in service.ports}.intersection(state.missing_addresses):
+        asked = {ports.address for ports in service.ports} - _find_gateways(self._bundle).keys()
+        for address in asked.intersection(state.missing_addresses):
             yield Refused(
                 f"service {name} publishes a port on {address}, and the host has no such address",
                 host=host,
@@ -162,6 +166,27 @@ class ObstacleFinder:
     def _advise(self, holder: Holder, change: str) -> str:
         is_orphan = holder.project == self._bundle.name and holder.service not in self._bundle.services
         return "--remove-orphans removes that" if is_orphan else f"{change}, or place the service elsewhere"
+
+
+def _find_gateways(bundle: Bundle) -> dict[str, str]:
+    """Return the project's networks by the gateways of their own subnets."""
+    return {str(pool.gateway): n.name for n in bundle.summary.networks for pool in n.subnets}
+
+
+def check_gateway_ports(bundle: Bundle, places: Places, facts: FleetFacts) -> Iterator[Finding]:
+    """Report the services that publish a port on the gateway of one of the project's networks. On one host,
+    that is an address of the host which all containers of the network reach."""
+    gateways = _find_gateways(bundle)
+    for name, hosts in places.items():
+        for address in sorted({ports.address for ports in bundle.services[name].ports} & gateways.keys()):
+            seen = f"service {name} publishes a port on {address}, the gateway of {gateways[address]}"
+            fix = f"publish no port there, and let the other containers call {name} by its name"
+            if backend_of(facts.fleet).traits.scope != "local":
+                yield error("placement.gateway", seen, matters="hosts have no address on an overlay", fix=fix)
+            elif {*facts.fleet.names} - {*hosts}:
+                matters = f"each host has that address, so only containers on {abbreviate_names(hosts)} "
+                "reach the port"
+                yield warning("placement.gateway", seen, matters=matters, fix=fix)
 
 
 def find_missing_networks(

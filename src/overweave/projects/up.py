@@ -21,7 +21,7 @@ from overweave.hosts.deployment import deploy_all_networks
 from overweave.hosts.membership import plan_remove_dead_host, remove_dead_host
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.engines.images import require_step_archives
-from overweave.overlay.interface.lookup import backend_of, describe_control_plane
+from overweave.overlay.interface.lookup import describe_control_plane
 from overweave.overlay.planning.abandoned import RemoveOldCopy
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
@@ -46,7 +46,13 @@ from .data.namesakes import find_namesake
 from .data.stranded import Stranded, find_stranded
 from .facts import HostState, States, find_placement, group_by_project, survey_host
 from .model import RENAMED, Bundle
-from .obstacles import describe_needs, find_double_claims, find_missing_networks, list_claims
+from .obstacles import (
+    check_gateway_ports,
+    describe_needs,
+    find_double_claims,
+    find_missing_networks,
+    list_claims,
+)
 from .options import UpOptions
 from .placement import Wishes
 from .plan import FileChanges, ProjectPlan, ProjectPlanner, Surroundings
@@ -54,11 +60,6 @@ from .proxies import check_planned_proxies, give_fleet_socket, require_fleet_soc
 from .releases.history import Target
 from .remote import NoPython
 from .shipment import choose_folder
-
-PARTITION_WARNING = (
-    "warning: if it is only cut off, power it off before its link returns; or else clients reach its old "
-    "containers again"
-)
 
 
 @frozen
@@ -94,7 +95,11 @@ class UpPlan:
         }
         raise_refusals(
             [e for p in self.projects for e in find_missing_networks(p.bundle, p.hosts, facts, created)]
+            + findings_to_refusals(self._check_gateway_ports(facts))
         )
+
+    def _check_gateway_ports(self, facts: FleetFacts) -> list[Finding]:
+        return [found for p in self.projects for found in check_gateway_ports(p.bundle, p.hosts, facts)]
 
     def _require_whole_fleet(self, facts: FleetFacts) -> None:
         """Raise `Refused` if a project that seems new may run on hosts that the user has not named."""
@@ -118,7 +123,7 @@ class UpPlan:
         """Return the reasons for which the application may not answer."""
         containers = [located for project in self.projects for located in project.containers]
         own = (finding for project in self.projects for finding in project.warnings)
-        return [*check_planned_proxies(facts, containers), *own]
+        return [*check_planned_proxies(facts, containers), *self._check_gateway_ports(facts), *own]
 
 
 def plan_up(
@@ -274,9 +279,6 @@ def run_up(
     """
     planned = make_up_plan()
     shutting_out = planned.plan_shutting_out(session)
-    if shutting_out and backend_of(session.fleet).traits.readmits_removed_hosts:
-        for host in planned.lost_hosts:
-            session.progress(host.name, PARTITION_WARNING)
 
     def confirm_with_networks(plan: Plan) -> None:
         planned.require_fitting_fleet(session.found)

@@ -5,7 +5,15 @@ made() { # WHEN NOTE
   # Old engines tell no time of a network.
   [ "$born" -lt 0 ] || { [ "$born" -ge "$noted" ] && [ "$born" -le $((noted + ${within:-300})) ]; }
 }
+is_other_network() { # NAME: without such a network, Docker takes one whose ID begins like that
+  case $(docker network inspect "$1" --format '{{.Name}} {{.Id}}' 2> /dev/null) in
+  "$1 "*) false ;;
+  *" $1"*) ;;
+  *) false ;;
+  esac
+}
 remove() { # container|network|service NAME NOTE
+  [ "$1" != network ] || ! is_other_network "$2" || return 0
   field=Created
   [ "$1" != service ] || field=CreatedAt
   born=$(docker "$1" inspect --format "{{json .$field}}" "$2" 2> /dev/null | tr -d '"')
@@ -21,6 +29,7 @@ remove() { # container|network|service NAME NOTE
     tries=$((tries - 1))
     [ "$tries" -gt 0 ] || { echo "$said"; return 1; }
     sleep 1
+    [ "$1" != network ] || ! is_other_network "$2" || return 0
   done
 }
 remove_namespaces() { # NOTE: those of overlays that are gone. An engine that stops together with its store leaves them
@@ -42,7 +51,7 @@ create() { # --driver DRIVER WORDS… NAME: a network that was replaced, unless 
   # An overlay that took the name stays until the other hosts have left it, and one of them has removed it.
   tries=40
   until
-    if driver=$(docker network inspect "$name" --format '{{.Driver}}' 2> /dev/null); then
+    if ! is_other_network "$name" && driver=$(docker network inspect "$name" --format '{{.Driver}}' 2> /dev/null); then
       said="network $name is still an overlay"
       [ "$driver" != overlay ] || [ "$2" = overlay ]
     else

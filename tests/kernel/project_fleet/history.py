@@ -39,7 +39,7 @@ WEIGHTS = {
     "take_host_away": 1,
 }
 if not tool.IS_RELEASE:
-    WEIGHTS |= {"run_drain": 2, "run_rollback": 2}
+    WEIGHTS |= {"run_drain": 2, "run_rollback": 2, "run_fail_over": 2}
 ADOPTED_TIME = 1
 OPTION = re.compile(r"-> `((?:--(?:move-data|use-data|start-empty) \w+ ?)+)`")
 
@@ -69,7 +69,7 @@ class History:
         self.precious = {host.name: {} for host in hosts}
         self.rows, self.twins, self.waived = {"db": {}, "web": {}}, {}, set()
         self.away, self.is_settled, self.last_command, self.cut_step = None, False, "", None
-        self.awaits_adoption, self.has_lost_data = False, False
+        self.awaits_adoption, self.has_lost_data, self.skipped = False, False, []
         self.service, self.mount = "db", self.random.choice(MOUNTS)
         for host in hosts:
             host.wipe()
@@ -301,7 +301,7 @@ class History:
         """Return the steps of `up`, or else its refusal."""
         self.log.append(f"up {command}")
         try:
-            return tool.plan_words(self.present, self.folder, command).plan.steps
+            return tool.plan_words(self.present, self.folder, command, away=self.skipped).plan.steps
         except OverweaveError as e:
             self.log.append(f"    refused: {e}")
             return e
@@ -351,6 +351,22 @@ class History:
         host, moves = self.random.choice(self.present).name, self.random.random() < 0.8
         self.log.append(f"drain {host}, moving data: {moves}")
         self.run_from_releases(tool.iter_drain_plans(self.present, host, moves=moves))
+
+    def run_fail_over(self):
+        """Lose the database's host, start the services elsewhere with --skip-unreachable, and let it
+        return."""
+        if not self.is_settled or self.away or len(running := self.list_running("db")) != 1:
+            return
+        ((lost, old),) = running
+        self.away, self.skipped, self.is_settled = lost, [lost.name], False
+        self.log.append(f"{lost.name} is lost")
+        target = self.random.choice(self.present).name
+        self.run_up(f"--place={old.service}={target} --place=web={target} --leave-data")
+        self.away, self.skipped, self.is_settled = None, [], False
+        for service in tool.list_abandoned_services(self.hosts, lost.name):
+            lost.engine.remove_containers([c.id for c in lost.engine.containers if c.service == service])
+        if len({host for host, _ in self.list_running("db")}) > 1:
+            self.broken.append(f"{lost.name} returns with its old database")
 
     def run_rollback(self):
         self.log.append("rollback")

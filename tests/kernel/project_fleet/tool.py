@@ -96,6 +96,14 @@ def iter_rollback_plans(hosts):
         yield from iter_return_plans(session, name, states, target, UpOptions(time=next(_CLOCK)), {})
 
 
+def list_abandoned_services(hosts, name):
+    """Return the services whose containers `add-host` removes from a host that returns."""
+    from overweave.projects.facts import find_placement
+
+    placements = map(find_placement, survey_fleet(open_session(hosts))[0].values())
+    return [service for found in placements for service, lost in found["abandoned"].items() if name in lost]
+
+
 def list_down_steps(hosts, *, volumes=False):
     projects, _ = survey_fleet(open_session(hosts))
     stages = (

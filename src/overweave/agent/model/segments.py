@@ -108,6 +108,11 @@ class SegmentOrigin(NamedTuple):
     options: tuple[tuple[str, str], ...] = ()
     gateway: str = ""
 
+    @property
+    def lacks_address(self) -> bool:
+        """Whether the options tell Docker to give the bridge no address."""
+        return any(key.endswith(".inhibit_ipv4") or value == "isolated" for key, value in self.options)
+
 
 class SegmentLedger(NamedTuple):
     """The history of a fleet's segments, by which the newest list is told from that of a host that was away.

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.linux.commands import run_command
 from overweave.agent.model.routed_config import (
+    BRIDGE,
     DEVICE,
     DIRECT,
     FLANNEL,
@@ -51,6 +52,7 @@ def find_kernel_drift(config: RoutedConfig | None) -> Iterator[Drift]:
         _find_allowed_ips_drift,
         _find_route_drift,
         find_segment_drift,
+        _find_bridge_address_drift,
         _find_advertisement_drift,
     ]
     yield from find_unwanted_interfaces(config)
@@ -112,6 +114,26 @@ def _find_advertisement_drift(config: RoutedConfig | None) -> Iterator[Drift]:
         if read_run_file(setting).strip() not in ("", "0"):
             script = f"echo 0 > {setting} && ip -6 route flush dev {bridge} proto ra"
             yield Drift(f"the interface {bridge} accepts router advertisements", ("sh", "-c", script))
+
+
+def _find_bridge_address_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    """Yield a fix for each bridge that has containers, and has lost an address that Docker gave it
+    (moby#31477). Docker itself restores that only when it starts."""
+    if not config:
+        return
+    wanted = {BRIDGE: list(zip(config.gateways(config.number), map(str, config.slices(config.number))))}
+    for segment in config.segments:
+        origins = (origin for origin in config.ledger.origins if origin.number == segment.number)
+        if not any(origin.lacks_address for origin in origins):
+            wanted[segment.bridge] = list(zip(segment.list_gateways(config.number), segment.ranges))
+    links = {link.get("ifname"): link for link in read_json_objects("ip", "address", "show")}
+    in_use = {link.get("master") for name, link in links.items() if str(name).startswith("veth")}
+    for bridge in sorted(wanted.keys() & in_use & links.keys()):
+        found = {info.get("local") for info in links[bridge].get("addr_info", ())}
+        for gateway, subnet in (pair for pair in wanted[bridge] if pair[0] not in found):
+            options = " nodad" if ":" in gateway else " broadcast +"
+            command = f"address replace {gateway}/{subnet.partition('/')[2]}{options} dev {bridge}\n"
+            yield Drift(f"the interface {bridge} has lost its address {gateway}", IP_BATCH, command)
 
 
 def _find_gateway_address_drift(config: RoutedConfig | None) -> Iterator[Drift]:

@@ -68,6 +68,7 @@ class RoutedChecks(Checks):
                 doctor.check_policies,
                 doctor.check_slices,
                 doctor.check_segments,
+                doctor.check_segment_macs,
                 _find_bgp_faults_if_used,
             )
         }

@@ -11,10 +11,10 @@ from overweave.agent.model.routed_config import FLANNEL, PEER_PORT, TUNNEL
 from overweave.core.findings import Finding, Outage, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.overlay.address_use import count_address_use
-from overweave.overlay.doctor.endpoints import report_pool_usage
+from overweave.overlay.doctor.endpoints import report_duplicate_macs, report_pool_usage
 from overweave.overlay.doctor.engines import DEPLOY_HINT
 from overweave.overlay.doctor.fault import Fault
-from overweave.overlay.doctor.places import Places
+from overweave.overlay.doctor.places import ContainerPlace, Places
 from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.layers import OVERLAY_OUTAGE
 from overweave.remote.agent import NO_PYTHON, bundle_program
@@ -216,3 +216,14 @@ def check_segments(live: Live, places: Places) -> Iterator[Fault]:
             message = f"{address} on {network} is the address of {' and '.join(names)}"
             fix = "stop all but one of them, or give each its own static address"
             yield Fault(error("endpoints.duplicate", message, matters="packets reach any of them", fix=fix))
+
+
+def check_segment_macs(live: Live, places: Places) -> Iterator[Fault]:
+    """Report containers with the same MAC on a further network, which is one Ethernet across the hosts."""
+    configs = slices.collect_configs(live.fleet, live.facts.hosts)
+    yield from report_duplicate_macs(
+        ContainerPlace(host, "", replace(attachment, network=attachment.network_name))
+        for host, config in configs.items()
+        for attachment in (live.hosts[host].attachments or () if host in live.hosts else ())
+        if attachment.running and config.find_segment(attachment.network_name)
+    )

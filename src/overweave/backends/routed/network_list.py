@@ -78,8 +78,7 @@ def describe_origin(segment: Segment, labels: Mapping[str, str], options: Mappin
 def describe_wanted_origin(segment: Segment, network: WantedNetwork) -> SegmentOrigin:
     """Return what the hosts record of a wanted network, with the gateway that its bridge has on one host."""
     origin = describe_origin(segment, network.labels, network.options)
-    lacks_address = any(key.endswith(".inhibit_ipv4") or value == "isolated" for key, value in origin.options)
-    for pool in () if network.kept or lacks_address else network.subnets:
+    for pool in () if network.kept or origin.lacks_address else network.subnets:
         if pool.gateway in pool.subnet and pool.gateway not in network.static_addresses:
             return origin._replace(gateway=str(pool.gateway))
     return origin

@@ -42,7 +42,6 @@ class SwarmBackend(OverlayDriverBackend):
         ipv6=True,
         encrypts_networks=True,
         skips_unreachable=True,
-        readmits_removed_hosts=True,
         convergence_seconds=SWARM_SETTLE_SECONDS,
         instead_of_store="`overweave status` shows its managers; each of them has the swarm's state",
         same_host_name=(Severity.NOTE, "`docker node` knows them by their ids alone"),

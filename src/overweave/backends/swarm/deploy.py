@@ -209,7 +209,7 @@ def _plan_uploads_and_boot_unit(planner: SwarmPlanner, name: str) -> list[Step]:
     host = planner.facts.hosts[name]
     return [
         *(image for image in provide_images(planner.fleet, host) if not image.pulls),
-        *boot_unit.plan_boot_unit_install(name, host.boot, planner.advertise[name].address, {}),
+        *boot_unit.plan_swarm_boot_unit_install(host, planner.advertise[name].address),
     ]
 
 

@@ -18,7 +18,7 @@ from overweave.overlay.planning.leaving import (
 from overweave.overlay.planning.network import remove_gateway_bridge
 from overweave.overlay.planning.phases import make_plan_of
 from overweave.overlay.proof.proof_record import PROOF_RECORDS
-from overweave.overlay.units import address_unit, boot_unit
+from overweave.overlay.units import address_unit, boot_unit, fence
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.docker.engine import SWARM_TASK_LABEL
 from overweave.remote.facts.host import HostFacts
@@ -206,6 +206,7 @@ def remove_anchor_and_probes(leaving: LeavingNode) -> Stage:
     units = (
         *boot_unit.plan_boot_unit_removal(name, host.boot),
         *address_unit.plan_unit_removal(name, host.address_unit),
+        *fence.plan_fence_removal(host),
     )
     return Stage("anchor, probes and boot unit", (*units, *remove_own_containers(host)))
 

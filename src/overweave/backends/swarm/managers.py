@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import replace
+from shlex import quote
 
 from overweave.core.command import Secret
 from overweave.core.errors import Refused
+from overweave.core.findings import Finding, warning
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay.planning.roles import choose_server_count, pick_hosts_across_zones
@@ -130,7 +132,7 @@ def mark_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
     """Return the fleet with the hosts marked that are to be swarm managers: the inventory's choice, or else
     the current managers.
 
-    More hosts are marked only if the inventory wants more, or if there is no swarm yet.
+    More hosts are marked only if the inventory wants more, if there is no swarm yet, or if our own grows.
     """
     chosen = [host.name for host in fleet.hosts if host.manager]
     wanted_count = fleet.swarm.managers
@@ -141,10 +143,41 @@ def mark_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
         members = {name: engine.member for name, engine in engines.items()}
         chosen = [n for n, member in members.items() if member.manager]
         has_swarm = any(member.there for member in members.values())
-        wanted_count = wanted_count or (len(chosen) if has_swarm else choose_server_count(len(fleet.hosts)))
+        keeps_count = has_swarm and not _is_own_swarm_growing(fleet, hosts)
+        wanted_count = wanted_count or (len(chosen) if keeps_count else choose_server_count(len(fleet.hosts)))
         chosen = chosen[:wanted_count] if fleet.swarm.managers else chosen
     chosen += pick_hosts_across_zones(fleet.hosts, chosen, (wanted_count or 0) - len(chosen))
     return add_manager_marks(fleet, chosen)
+
+
+def _is_own_swarm_growing(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> bool:
+    """Return whether a host joins a swarm that a deployment has made, and all of whose managers are here.
+
+    With an even number of managers, an earlier growth was interrupted.
+    """
+    nodes = [hosts[name] for name in fleet.names if hosts[name].member.there]
+    managers = [node for node in nodes if node.member.manager]
+    is_own = all(node.before and not node.before.swarm and node.member.active for node in nodes)
+    known = {address for manager in managers for address in manager.member.managers}
+    is_growing = len(nodes) < len(fleet.names) or len(managers) % 2 == 0
+    return is_own and is_growing and 0 < len(managers) == len(known) and not fleet.skip_unreachable
+
+
+def describe_single_manager(facts: FleetFacts) -> Finding | None:
+    """Return a warning if a swarm could have three managers and has one, unless the inventory wants that."""
+    nodes = facts.led_swarm.nodes.values() if facts.led_swarm else ()
+    workers = [node for node in nodes if node.role != "manager" and node.ready]
+    if facts.fleet.swarm.managers or sum(node.role == "manager" for node in nodes) != 1 or len(workers) < 2:
+        return None
+    assert facts.swarm is not None
+    names = " ".join(quote(facts.swarm.called(node)) for node in sorted(workers, key=lambda n: n.name)[:2])
+    return warning(
+        "swarm.managers",
+        f"the swarm has {len(nodes)} nodes, and a single manager",
+        matters="while that is down, no container can start on the swarm's networks",
+        fix=f"`docker node promote {names}` on it; if the inventory marks managers, mark these, too. "
+        "`swarm: managers: 1` accepts it",
+    )
 
 
 @frozen

@@ -247,7 +247,7 @@ def join_swarm(node: RejoiningNode) -> Stage:
     """Plan that the host joins with its new address, and gets its former role and labels back."""
     name, record, manager = node.name, node.note, node.facts.hosts[node.acting_manager].member
     steps: list[Step] = [
-        *boot_unit.plan_boot_unit_install(name, node.host.boot, node.address, {}),
+        *boot_unit.plan_swarm_boot_unit_install(node.host, node.address),
         *address_unit.plan_unit_update(node.facts.fleet.host(name), node.host.address_unit, node.address),
     ]
     if not node.has_rejoined:

@@ -16,6 +16,7 @@ from overweave.overlay.planning import network_in_use
 from overweave.overlay.planning.planner import start_engines
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
+from overweave.overlay.units.fence import plan_fence
 from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
@@ -59,6 +60,9 @@ class SwarmRemoval(Removal):
         if leave.is_node_still_ready(live.facts.swarm, name, address):
             live = _await_node_down(session, live, name, address)
         return leave.plan_dead_host_removal(live, name, address)
+
+    def plan_shut_out(self, facts: FleetFacts, address: str) -> Plan:
+        return plan_fence(facts, address)
 
     def is_forgotten(self, facts: FleetFacts, name: str) -> bool:
         return is_removed_node(facts, name)

@@ -10,7 +10,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, READY, Node
 
-from .managers import is_electing
+from .managers import describe_single_manager, is_electing
 from .nodes import find_drained_hosts, list_foreign_nodes, map_nodes_to_hosts
 
 
@@ -30,6 +30,7 @@ def describe_control_plane(facts: FleetFacts) -> ControlPlane:
             node.name or node.id for node in facts.nodes.values() if node.id not in node_ids
         ),
         unlisted=[describe_unlisted(node) for node in list_foreign_nodes(facts)],
+        warnings=[single.line] if (single := describe_single_manager(facts)) else (),
     )
 
 

@@ -10,7 +10,7 @@ from overweave.core.model import Fleet
 from overweave.overlay.planning.network import remove_anchors, remove_gateway_bridge, remove_left_over_probes
 from overweave.overlay.planning.phases import make_plan_of
 from overweave.overlay.planning.planner import remove_images_and_records
-from overweave.overlay.units import address_unit, boot_unit
+from overweave.overlay.units import address_unit, boot_unit, fence
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import LeaveSwarm, Plan, RemoveNetwork, RemoveNode, Stage, Step, make_plan
 
@@ -94,6 +94,7 @@ def remove_anchors_and_probes(teardown: SwarmTeardown) -> Stage:
     for name in teardown.fleet.names:
         steps += boot_unit.plan_boot_unit_removal(name, teardown.facts.hosts[name].boot)
         steps += address_unit.plan_unit_removal(name, teardown.facts.hosts[name].address_unit)
+        steps += fence.plan_fence_removal(teardown.facts.hosts[name])
     steps += remove_anchors(teardown.facts, "the deployment created it")
     for host in teardown.facts.hosts.values():
         steps += remove_left_over_probes(host)

@@ -12,7 +12,7 @@ from overweave.cli.execution import output_files
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import CHANGING, READING, Options, exit_unless
 from overweave.cli.execution.runner import start_run
-from overweave.cli.report import text
+from overweave.cli.report import plan_text, text
 from overweave.cli.report.networks.compose import projects_to_json
 from overweave.core.errors import Refused, UsageError
 from overweave.networks.declared.plan import Reconciliation
@@ -34,7 +34,8 @@ NOTHING_TO_DO = "nothing to do: all listed networks are as wanted"
         "external": "create this network on all hosts, for `external: true` in Compose; may be repeated",
         "yes": "don't ask before networks are removed and containers disconnected",
         "dry-run": "print the plan and how the networks differ from the inventory, and change nothing",
-        "replace": "recreate networks that differ, and adopt local bridges; briefly disconnects containers",
+        "replace": "recreate networks that differ, and adopt local bridges; briefly disconnects "
+        "containers, and restarts engines that have a cluster store",
     },
 )
 def apply_networks(
@@ -66,7 +67,11 @@ def apply_networks(
         names = run.session.fleet.names
         projects = run.read_projects(compose)
         selection = NetworkSelection(
-            projects, run.session.fleet.networks is not None, tuple(remove or ()), external=external_names
+            projects,
+            run.session.fleet.networks is not None,
+            tuple(remove or ()),
+            external=external_names,
+            restarts=replace,
         )
         if not (
             selection.listed
@@ -148,7 +153,8 @@ def _describe_losses(reconciliation: Reconciliation) -> str:
         f"{s.container} from {s.network} for a moment" for s in steps if isinstance(s, DetachContainer)
     )
     losses = {"These networks are removed": removed, "These containers are disconnected": disconnected}
-    return " ".join(f"{heading}: {', '.join(names)}." for heading, names in losses.items() if names)
+    sentences = [f"{heading}: {', '.join(names)}." for heading, names in losses.items() if names]
+    return " ".join(filter(None, (*sentences, plan_text.format_restart_prompt(reconciliation.plan))))
 
 
 @cluster_task(

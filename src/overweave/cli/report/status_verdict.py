@@ -55,6 +55,7 @@ def render_status_footer(state: State, missing: UnreachableHosts) -> Iterator[Re
             "which is much slower than the kernel"
         )
         yield HangingLine(Text(slow), 2)
+    yield from (HangingLine(Text(to_safe_line(line, 500), style="yellow"), 2) for line in state.warnings)
     shown, omitted = split_at_limit(state.unlisted)
     yield from (HangingLine(Text(to_safe_line(sentence), style="yellow"), 2) for sentence in shown)
     yield from render_omitted_count(len(omitted), "that are not in the inventory")

@@ -121,8 +121,8 @@ def write_records(site: MigrationState) -> Stage:
 
 def install_boot_unit(move: HostMove) -> Stage:
     """Plan setting up the systemd unit that restarts containers after a reboot, for Swarm mode."""
-    boot = move.site.host(move.name).boot
-    return Stage("boot unit", tuple(boot_unit.plan_boot_unit_install(move.name, boot, move.address, {})))
+    steps = boot_unit.plan_swarm_boot_unit_install(move.site.host(move.name), move.address)
+    return Stage("boot unit", tuple(steps))
 
 
 def stop_containers(move: HostMove) -> Iterator[Stage]:

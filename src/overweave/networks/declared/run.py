@@ -137,6 +137,7 @@ def plan_and_check_networks(
     plan = plan if refused else add_reconnections(session, facts, plan)
     if selection.restarts and reconciliation.harmed:
         plan = add_engine_restarts(plan, facts, reconciliation.harmed)
+        reconciliation = replace(reconciliation, harmed=())
     return replace(reconciliation, plan=plan, refused=refused, notes=tuple(notes)), host_findings
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address
 
 from overweave.core.findings import error, warning
@@ -52,16 +52,20 @@ def check_duplicate_addresses(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def check_duplicate_macs(live: Live, places: Places) -> Iterator[Fault]:
-    """Report containers that share a MAC but have different addresses. `check_duplicate_addresses` reports
-    those with the same address."""
-    by_mac = group_by_key(((p.attachment.network, p.attachment.mac), p) for p in places.live.values())
+    return report_duplicate_macs(places.live.values())
+
+
+def report_duplicate_macs(containers: Iterable[ContainerPlace]) -> Iterator[Fault]:
+    """Report containers that share a MAC but have different addresses. Those with the same address have a
+    finding of their own."""
+    by_mac = group_by_key(((p.attachment.network, p.attachment.mac), p) for p in containers)
     for (_, mac), holders in by_mac.items():
         if not mac or len({place.attachment.address for place in holders}) < 2:
             continue
         holder_names = " and ".join(f"{p.attachment.container} on {p.host}" for p in holders)
         message = f"{mac} on {holders[0].attachment.network_name} is the MAC of {holder_names}"
         matters = "packets for one of them go to the other; their FDB entries were not checked"
-        fix = "recreate one of them without `--mac-address`"
+        fix = "recreate one of them without `--mac-address`, or Compose's `mac_address`"
         yield Fault(error("endpoints.mac", message, matters=matters, fix=fix))
 
 

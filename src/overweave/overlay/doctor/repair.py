@@ -12,7 +12,7 @@ from overweave.core.protocols import Activity
 from overweave.overlay.converge import NotConverged, converge
 from overweave.overlay.gather import await_engines
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.planning.abandoned import plan_old_copy_removal
+from overweave.overlay.planning.abandoned import plan_readmission
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
@@ -89,7 +89,7 @@ def plan_next_repair(
     faults. ``gone`` has the addresses of hosts that won't come back, and ``done`` the steps already
     applied."""
     done = tuple(done)
-    first = plan_old_copy_removal(live.facts) or backend_of(live.fleet).checks.first_repair(
+    first = plan_readmission(live.facts) or backend_of(live.fleet).checks.first_repair(
         session, live.facts, checkup.faults, done
     )
     return first or plan_repair(live, checkup.faults, gone, done)

@@ -12,7 +12,7 @@ from overweave.core.not_asked import UnreachableHosts
 from .fault import Fault, fold_fault_effects
 
 LEADER_CHECK, BACKUPS_CHECK = "store.leader", "store.backups"
-UNLISTED_ENGINE_CHECKS = ("nodes.strangers", "endpoints.unseen")
+UNLISTED_ENGINE_CHECKS = ("nodes.strangers", "endpoints.unseen", "swarm.others")
 """These checks would take an engine that was not asked for one that is missing in the inventory."""
 
 

@@ -46,3 +46,5 @@ class ControlPlane:
     """The names or addresses of the members that the run was not given."""
     unlisted: Sequence[str] = ()
     """A sentence on each of those, for `status`."""
+    warnings: Sequence[str] = ()
+    """A line on each risk, with its fix, for `status`."""

@@ -62,6 +62,10 @@ class RemovalInterface(ABC):
         unknown.
         """
 
+    def plan_shut_out(self, facts: FleetFacts, address: str) -> Plan:
+        """Plan what keeps a dead host's containers unreachable if it returns, besides `plan_forget`."""
+        return Plan()
+
     def is_forgotten(self, facts: FleetFacts, name: str) -> bool:
         """Return whether a host was removed as dead, and needs a repair before a deployment can add it."""
         return False

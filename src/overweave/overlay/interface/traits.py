@@ -52,8 +52,6 @@ class Traits:
     """Hosts may advertise IPv6 addresses."""
     skips_unreachable: bool = False
     """Its deployments take ``--skip-unreachable``."""
-    readmits_removed_hosts: bool = False
-    """The containers of a host that was removed as dead are reached again, if it has kept running."""
     reconnects_containers: bool = False
     """When it replaces its network, it moves the containers to the new one."""
     routes_on_hosts: bool = False

@@ -1,9 +1,10 @@
-"""Removes the old copies of services that have failed over, before their host is let in again."""
+"""Lets a lost host in again, once it is rid of the old copies of services that have failed over."""
 
 from __future__ import annotations
 
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
 from overweave.core.frozen import frozen
+from overweave.overlay.units.fence import plan_fence_opening
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RemoveContainer, Stage, make_plan
 from overweave.remote.steps.context import StepContext
@@ -22,7 +23,7 @@ class RemoveOldCopy(RemoveContainer):
         engine.remove_container(self.name, keeps_volumes=True)
 
 
-def plan_old_copy_removal(facts: FleetFacts) -> Plan:
+def plan_readmission(facts: FleetFacts) -> Plan:
     steps = (
         RemoveOldCopy(host, f"{service} has failed over to another host", container.name)
         for project, placement in facts.placements.items()
@@ -31,4 +32,4 @@ def plan_old_copy_removal(facts: FleetFacts) -> Plan:
         for container in (facts.hosts[host].containers if host in facts.hosts else ())
         if (container.labels.get(PROJECT_LABEL), container.labels.get(SERVICE_LABEL)) == (project, service)
     )
-    return make_plan(Stage("old copies", tuple(steps)))
+    return make_plan(Stage("old copies", tuple(steps)), Stage("fence", tuple(plan_fence_opening(facts))))

@@ -9,6 +9,7 @@ from overweave.overlay.engines import dead_engine
 from overweave.overlay.interface.checks import merge_checks
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import rank_finding
+from overweave.overlay.units.fence import drop_fence_effects
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import (
@@ -100,4 +101,5 @@ def run_preflight_checks(facts: FleetFacts, *, replace_network: bool = False) ->
         *chosen,
         network.check_replaced_network_unused if replace_network else network.check_network_attributes,
     )
-    return sorted((finding for check in checks for finding in check(facts)), key=rank_finding)
+    findings = drop_fence_effects(facts, (finding for check in checks for finding in check(facts)))
+    return sorted(findings, key=rank_finding)

@@ -6,7 +6,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from overweave.core.engine_versions import parse_docker_version
+from overweave.core.engine_versions import (
+    FIRST_HARMED_BY_RELOAD,
+    FIRST_RELOADING_ADDRESSES,
+    parse_docker_version,
+)
 from overweave.core.frozen import frozen
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.docker.engine import Engine
@@ -71,7 +75,11 @@ class SwarmBlockingSetting:
                 f"sed -i 's/--{self.key}{value}[^ \"]*//' $(grep -ls -e --{self.key} {ENVIRONMENT_FILES})"
             )
             return f"`{sed_command}`, then {start_hint}"
-        apply_hint = "`systemctl reload docker`" if host.running and self.reloads else start_hint
+        version = parse_docker_version(host.engine.version) if isinstance(host.engine, Engine) else ()
+        is_harmless = not FIRST_HARMED_BY_RELOAD <= version < FIRST_RELOADING_ADDRESSES
+        apply_hint = (
+            "`systemctl reload docker`" if host.running and self.reloads and is_harmless else start_hint
+        )
         return f'write `"{self.key}": {self.off}` into /etc/docker/daemon.json, then {apply_hint}'
 
 

@@ -2,17 +2,37 @@
 # and never again; and it joins the gossip through one neighbour, once. Started with every start of the engine.
 # Arguments: this engine's gossip address, and those of all others; of a swarm, which sees to its gossip itself, its
 # own address alone. What it does, and why, is its output. The lines above find $python, and
-# define has_unassigned_address.
+# define has_unassigned_address. With the arguments `prepare ROOT`, it runs before a swarm's engine.
 python=${python-}
 folder=$(dirname "$0")
 export LC_ALL=C DOCKER_HOST=unix:///var/run/docker.sock
 unset DOCKER_CONTEXT
+notes=$folder/free-addresses.json
+addresses() { # ACTION ROOT [ID]
+  [ ! "$python" ] || [ ! -e "$folder/pinned-addresses.py" ] ||
+    "$python" -I -S "$folder/pinned-addresses.py" "$1" "$notes" "$2" ${3:+"$3"}
+}
+# A manager admits its workers a moment before it listens for their gossip, and a worker that is refused waits a minute
+# for its next try (every second power loss of two hosts). If it gets no refusal, TCP tries again after a second.
+gossip_refusals() { # -I to drop them, -D to end that
+  for tool in iptables ip6tables; do
+    $tool -w -t raw "$1" OUTPUT -p tcp --sport 7946 --tcp-flags RST RST -m comment --comment overweave-boot -j DROP
+  done 2> /dev/null
+}
+if [ "$1" = prepare ]; then
+  gossip_refusals -D
+  [ ! -d "$2/swarm/raft" ] || gossip_refusals -I
+  addresses note "$2"
+  exit
+fi
+
 seconds=${OVERWEAVE_SECONDS:-600} tries=5 starts=3
 once=${OVERWEAVE_ONCE:-/run/overweave-restarted-docker} spaces=${OVERWEAVE_SPACES:-/var/run/docker/netns}
 no_store=${OVERWEAVE_NO_STORE:-/run/systemd/system/docker.service.d/zzz-overweave-no-store.conf}
 tried=$(mktemp -d) || exit
 aside= aside_prefix=overweave-aside-
-trap '[ ! "$aside" ] || docker rename "$aside" "${aside#$aside_prefix}"; rm -rf "$tried"' EXIT
+trap '[ ! "$aside" ] || docker rename "$aside" "${aside#$aside_prefix}"; rm -rf "$tried"
+  [ ! -e "$folder/pinned-addresses.py" ] || gossip_refusals -D' EXIT
 trap 'exit 143' TERM INT
 
 uptime() { cut -d. -f1 /proc/uptime; }
@@ -109,29 +129,13 @@ renew_address() { # ID NAME: restarts it if the swarm has not assigned its addre
   false
 }
 
-# A start that fails after the swarm has assigned an address leaves that address in the container, as if --ip had
-# asked for it (measured with 28). Once another container has it, each start times out. Only an anchor is known to
-# want no fixed address.
-release_addresses() { # ID NAME
-  asked='{{range $name, $its := .NetworkSettings.Networks}}{{$name}} {{json $its.IPAMConfig}}{{println}}{{end}}'
-  anchored=$(timeout 20 docker inspect --format '{{index .Config.Labels "io.overweave.anchor"}}' "$1" 2> /dev/null)
-  timeout 20 docker container inspect --format "$asked" "$1" 2> /dev/null |
-    sed -n 's/ .*"IPv4Address":"\([0-9][0-9.]*\)".*/ \1/p' | while read -r on address; do
-    if [ "$on" = "$anchored" ]; then
-      timeout 60 docker network connect "$on" "$1" 2>&1 && echo "$2 no longer asks for $address"
-    else
-      echo "$2 asks for $address on $on, which may be taken: if you did not choose that address," \
-        "create the container again"
-    fi
-  done
-}
-
 start() { # ID NAME
   count=$(cat "$tried/$1" 2> /dev/null)
   why=$(docker inspect --format '{{.State.Error}}' "$1" 2> /dev/null)
   case $why in *'failed get network namespace'*) forget_endpoints && return ;; esac
   [ "${count:-0}" -lt "$tries" ] || return
   echo $((${count:-0} + 1)) > "$tried/$1"
+  [ ! "$swarm" ] || addresses release "$root" "$1"
   said=$(timeout 90 docker start "$1" 2>&1 > /dev/null) || case $said in
   *"endpoint with name $2 already exists in network "*)
     on=${said#*" already exists in network "}
@@ -140,7 +144,6 @@ start() { # ID NAME
   *"context deadline exceeded"* | *"could not find a network matching"*)
     # The control plane failed, not the container, so this try does not count.
     echo "${count:-0}" > "$tried/$1"
-    case $said in *"attaching to network failed"*) release_addresses "$1" "$2" ;; esac
     false
     ;;
   *) false ;;
@@ -181,7 +184,9 @@ containers() { # OVERLAYS
     for network in $networks; do
       case " $(echo $1) " in
       *" ${network#*=} "* | *" ${network%%=*} "*) ours=1 ;;
-      *) timeout 20 docker network inspect "${network%%=*}" > /dev/null 2>&1 || absent=$network ;;
+      # `network inspect` would also take a network whose ID begins with the name.
+      *) timeout 20 docker network ls --format '{{.Name}} {{.ID}}' --no-trunc | tr ' ' '\n' |
+        grep -qxF "${network%%=*}" || absent=$network ;;
       esac
       # A worker of a swarm has a network only as long as a container is on it.
       [ ! "$swarm" ] || [ ! "$absent" ] || ours=1 absent=
@@ -327,5 +332,6 @@ while [ "$good" -lt 2 ]; do
   fi
   sleep 2
 done
+rm -f "$notes"
 if [ "$swarm" ]; then redirect_fdb "$overlays"; else repair_fdb "$overlays" "$@"; fi
 [ "$did" ] && echo "all there" || echo "all there: nothing was to be done"

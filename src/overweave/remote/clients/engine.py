@@ -12,6 +12,7 @@ from overweave.core.command import Secret
 from overweave.core.errors import EngineError, EngineSilent
 from overweave.core.image_names import normalise_image_name, parse_image_name
 from overweave.core.model import MANAGER_PORT, Host, ImageArchive
+from overweave.core.names import may_begin_an_id
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Json, Recorder, discard_record
 from overweave.remote.facts.base.parsing import get_nested, get_text_at, require_list
@@ -74,8 +75,16 @@ class EngineApi:
 
     def network(self, name: str, *, verbose: bool = False) -> Json:
         """Inspect a network. ``verbose`` adds its services and tasks on all swarm nodes."""
+        self._require_exact_name(name)
         with self._api_call(f"inspecting network {name}") as client:
             return client.inspect_network(name, verbose=verbose or None)
+
+    def _require_exact_name(self, name: str) -> None:
+        """Raise as for a missing network, where the engine might take another one by its ID."""
+        if may_begin_an_id(name) and all(network["Name"] != name for network in self.networks()):
+            raise EngineError(
+                f"network {name} not found", host=self._host.name, hint="see `docker network ls`", status=404
+            )
 
     def containers(self) -> list[Json]:
         """List all containers, including stopped ones."""
@@ -206,6 +215,7 @@ class EngineApi:
             return str(client.send_json("/networks/create", spec)["Id"])
 
     def remove_network(self, name: str) -> None:
+        self._require_exact_name(name)
         with self._api_call(f"removing network {name}") as client:
             client.remove_network(name)
 

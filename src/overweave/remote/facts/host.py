@@ -36,6 +36,7 @@ from .installed import (
     address_unit,
     boot_unit,
     declared_networks,
+    fence,
     monitor,
     mtu_probing,
     openings,
@@ -76,6 +77,7 @@ QUESTIONS: dict[str, Question[Any]] = {
     "boot": boot_unit.question,
     "address_unit": address_unit.question,
     "mtu_probing": mtu_probing.question,
+    "fenced": fence.question,
     "notes": declared_networks.question,
     "node_certificate": certificate.question,
     "peers": peers.question,
@@ -103,6 +105,7 @@ class HostFacts(FactsWithParts):
     - ``moving``: whether the host is migrating from a cluster store to a swarm.
     - ``rejoining``: whether the host has begun to leave its swarm in order to rejoin with another address.
     - ``mtu_probing``: whether the systemd unit that turns on TCP MTU probing is installed.
+    - ``fenced``: the addresses of lost hosts whose gossip the host drops.
     - ``node_certificate``: the engine's swarm certificate; None without one.
     - ``policy_routes``: the routes to subnets outside the main routing table, such as those of VPNs.
     - ``package_manager``: the package manager's command, such as ``dnf``; "" if none is recognized.
@@ -132,6 +135,7 @@ class HostFacts(FactsWithParts):
     openings: Openings = field(default_factory=Openings)
     package_manager: str = ""
     projects: ProjectFacts = field(default_factory=ProjectFacts)
+    fenced: frozenset[str] = frozenset()
 
     @cached_property
     def known(self) -> tuple[NeededSubnet, ...]:

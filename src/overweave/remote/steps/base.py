@@ -147,6 +147,10 @@ class SwarmChange(HostStep):
 
     undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
 
+    @property
+    def adds_manager(self) -> bool:
+        return False
+
 
 MAX_LISTED_NAMES = 3
 

@@ -25,6 +25,7 @@ from overweave.remote.undo import (
 from .base import HostStep, MoveStep, Removal, Repair
 from .context import StepContext
 from .endpoints import NOT_FOUND_ERRORS
+from .network_ids import add_network_ids
 from .remedy import Phase, Remedy
 
 ENDPOINT_EXISTS_ERROR = "endpoint with name"
@@ -80,7 +81,7 @@ class RunContainer(HostStep):
         def create_and_start() -> None:
             created = False
             try:
-                engine.create_container(self.name, self.spec)
+                engine.create_container(self.name, add_network_ids(context, self.host, self.spec))
                 created = True
                 start_container(engine, self.name, is_new=True)
             except EngineError as e:

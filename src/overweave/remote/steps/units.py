@@ -98,6 +98,12 @@ def add_temporary_paths(paths: Iterable[str]) -> tuple[str, ...]:
     return tuple(name for path in paths for name in (path, f"{path}.new"))
 
 
+def _render_disabling(paths: Iterable[str]) -> str:
+    """Return shell code that disables the units among some files, which are about to be deleted."""
+    units = (basename(path) for path in paths if path.startswith("/etc/systemd/system/"))
+    return "".join(f"systemctl --quiet --no-reload disable {shlex.quote(unit)} || true\n" for unit in units)
+
+
 def render_unit_removal(unit: str, folder: str, files: Iterable[str]) -> str:
     """Return shell code that stops and disables a systemd unit, and deletes its ``files``, and ``folder`` if
     that is then empty. It is for a rollback or a longer script."""
@@ -135,6 +141,7 @@ class InstallUnit(FileStep):
         start = _START_AT_ONCE
         if obsolete := sorted(self.previous.keys() - self.files.keys()):
             # If the unit is running its former script, that would miss them.
+            start += _render_disabling(obsolete)
             start += f'rm -f {shlex.join(obsolete)}\nsystemctl --no-block try-restart "$unit"\n'
         return build_unit_install(self.unit, self.files, start=start)
 
@@ -143,7 +150,7 @@ class InstallUnit(FileStep):
         new."""
         if self.previous:
             new_files = sorted(self.files.keys() - self.previous.keys())
-            remove = f"rm -f {shlex.join(new_files)}\n" if new_files else ""
+            remove = f"{_render_disabling(new_files)}rm -f {shlex.join(new_files)}\n" if new_files else ""
             return UndoRecord("file", render_rewrite_files(self.previous) + remove + "true\n")
         files = shlex.join(add_temporary_paths(self.files))
         unit_names = [basename(path) for path in self.files if path.startswith("/etc/systemd/system/")]

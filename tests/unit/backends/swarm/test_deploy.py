@@ -9,6 +9,7 @@ from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import init_foreign_swarm, make_deployed_site
 
 from overweave.backends.swarm.deploy import mark_joining_managers, plan_deployment
+from overweave.backends.swarm.managers import describe_single_manager
 from overweave.backends.swarm.user_contents import list_user_networks
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 from overweave.remote.steps import InitSwarm, JoinSwarm, Plan, RemoveNode
@@ -88,3 +89,34 @@ def test_host_joining_as_manager_is_marked_manager_in_fleet():
     plan = plan_deployment(machines.facts().with_fleet(marked))
     assert mark_joining_managers(bare, plan).managers == ("host1", "host2", "host3")
     assert mark_joining_managers(bare, Plan()) == bare
+
+
+def grow_swarm(count, *, is_foreign=False, **swarm):
+    """Deploy a swarm on two hosts, and then on ``count``."""
+    machines = make_swarm_site(2, **swarm)
+    if is_foreign:
+        init_foreign_swarm(machines, "host1")
+    machines.carry_out(plan_deployment(machines.facts()))
+    larger = make_swarm_site(count, **swarm)
+    machines.wanted, machines.boxes = larger.wanted, larger.boxes | machines.boxes
+    machines.islands = larger.islands
+    machines.carry_out(plan_deployment(machines.facts()))
+    return machines.facts()
+
+
+@pytest.mark.parametrize(
+    ("count", "settings", "managers", "warns"),
+    [
+        (3, {}, 3, False),
+        (10, {}, 5, False),
+        (3, {"managers": 1}, 1, False),
+        (3, {"is_foreign": True}, 1, True),
+    ],
+)
+def test_own_swarm_gets_the_managers_of_a_new_one_and_a_foreign_one_a_warning(
+    count, settings, managers, warns
+):
+    facts = grow_swarm(count, **settings)
+    assert sum(bool(node.manager) for node in facts.nodes.values()) == managers
+    assert bool(describe_single_manager(facts)) == warns
+    assert not plan_deployment(facts)

@@ -31,7 +31,8 @@ def test_endpoints_of_unreachable_host_are_not_reported_stale():
     step = DisconnectEndpoint("host1", "it is stale", "e1", "web", "n1", "overweave", gone="10.0.0.12")
     stale = Fault(error("endpoints.stale", "web has no container"), (step,))
     stranger = Fault(warning("nodes.strangers", "an engine at 10.0.0.12 is not in the inventory"))
-    assert len(add_silent_host_faults([stale, stranger], HOST2_UNREACHABLE)) == 1
+    node = Fault(warning("swarm.others", "node host2, which is none of these hosts, is down"))
+    assert len(add_silent_host_faults([stale, stranger, node], HOST2_UNREACHABLE)) == 1
     assert add_silent_host_faults([stale, stranger], UnreachableHosts()) == (stale, stranger)
 
 

@@ -23,7 +23,6 @@ case "$*" in
 "network disconnect -f "*) echo "$*" >> log; rm -f containers/*/fails ;;
 "rename "*) echo "$*" >> log ;;
 "network inspect --format {{.Driver}} "*) echo overlay ;;
-"network inspect "*) grep -qw "$3" networks ;;
 "info "*) echo "$(cat swarm 2> /dev/null || echo inactive) $(pwd)" ;;
 "ps "*) ls containers ;;
 "start "*)
@@ -318,9 +317,7 @@ def test_container_created_after_engine_start_is_not_started(host):
 
 def test_boot_script_does_not_start_container_that_is_on_no_overlay_network(host):
     host.given_up(networks="other=id9")
-    (host.engine / "networks").write_text("id1 overweave global\n")
-    (host.engine / "then").write_text("")
-    host.program("docker", DOCKER_STUB.replace("grep -qw", "true"))
+    (host.engine / "networks").write_text("id1 overweave global\nid9 other local\n")
     assert host.run() == (0, ["all there: nothing was to be done"])
 
 

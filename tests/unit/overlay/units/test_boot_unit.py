@@ -84,7 +84,7 @@ def test_legacy_perl_script_is_removed_and_restored_on_rollback():
     ],
 )
 def test_boot_unit_query_parses_files_and_unit_state(shown, enabled, failed):
-    outputs = (shown, "script", "", "", "unit")
+    outputs = (shown, "script", "", "", "unit", "", "")
     results = [
         CommandResult(query, 0, text, "") for query, text in zip(question.queries, outputs, strict=True)
     ]

@@ -132,8 +132,11 @@ def _make_stale_attachment_fault(host: str, container: str, network: str) -> Fau
 def _make_unknown_address_fault(live: Live, host: str, attachment: Attachment) -> Fault:
     """Build the warning that a container has its fixed address without the swarm's knowledge."""
     is_taken = attachment.address in live.assigned.get(attachment.network, AssignedAddresses()).addresses
+    endpoint = f"{attachment.network_name} {attachment.container}"
     fix = (
-        "give it another fixed address: the swarm has assigned this one"
+        "the swarm has assigned this one to another container. If you did not choose it, a failed start has "
+        f"pinned it: `docker network disconnect {endpoint}; docker network connect {endpoint}` there, with "
+        "--alias as it was"
         if is_taken
         else f"`docker restart {attachment.container}` there asks the swarm for it"
     )

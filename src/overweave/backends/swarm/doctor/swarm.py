@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from overweave.backends.swarm.endpoints import find_manager_ports
-from overweave.backends.swarm.managers import list_locked_managers, plan_unlock
+from overweave.backends.swarm.managers import describe_single_manager, list_locked_managers, plan_unlock
 from overweave.backends.swarm.nodes import find_drained_hosts, list_foreign_nodes
 from overweave.backends.swarm.preflight.swarm_nodes import UNAVAILABLE_IMPACT, describe_unavailable_nodes
 from overweave.backends.swarm.status import describe_unlisted
@@ -68,7 +68,7 @@ def check_locked_managers(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def check_managers(live: Live, places: Places) -> Iterator[Fault]:
-    """Yield faults for a missing leader, unreachable managers, and an even number of managers."""
+    """Yield faults for a missing leader, unreachable managers, and a single one or an even number."""
     swarm = live.facts.swarm
     locked_hosts = list_locked_managers(live.facts)
     if swarm is None or not swarm.leader:
@@ -99,6 +99,8 @@ def check_managers(live: Live, places: Places) -> Iterator[Fault]:
             )
             host = next((name for name in live.facts.hosts if live.facts.node_id(name) == node.id), node.name)
             yield Fault(error("swarm.manager", message, fix=fix).about([host]), moment=NODE_GRACE_SECONDS)
+    if single := describe_single_manager(live.facts):
+        yield Fault(single)
     if len(voting) % 2 == 0:
         message = f"the swarm has {len(voting)} managers"
         matters = (

@@ -37,6 +37,10 @@ class ChangeRole(SwarmChange):
     def __str__(self) -> str:
         return f"make {self.name} a {'manager' if self.manager else 'worker'} of the swarm"
 
+    @property
+    def adds_manager(self) -> bool:
+        return self.manager
+
     def run(self, context: StepContext) -> None:
         """Change the node's role, and wait until that has taken effect.
 

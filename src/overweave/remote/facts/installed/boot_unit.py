@@ -18,7 +18,11 @@ GOSSIP_SCRIPT = f"{FOLDER}/boot-gossip.py"
 FORMER_GOSSIP_SCRIPT = f"{FOLDER}/boot-gossip.pl"
 """The Perl script that earlier releases installed."""
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
-FILES = (SCRIPT, GOSSIP_SCRIPT, FORMER_GOSSIP_SCRIPT, UNIT_FILE)
+PREPARE_UNIT = "overweave-prepare.service"
+"""In a swarm, the part that runs before the engine."""
+PREPARE_FILE, ADDRESS_SCRIPT = f"/etc/systemd/system/{PREPARE_UNIT}", f"{FOLDER}/pinned-addresses.py"
+ADDRESS_NOTES = f"{FOLDER}/free-addresses.json"
+FILES = (SCRIPT, GOSSIP_SCRIPT, FORMER_GOSSIP_SCRIPT, UNIT_FILE, ADDRESS_SCRIPT, PREPARE_FILE)
 MAX_FILE_BYTES = 1 << 17
 """How many bytes of a file are read. Those of Overweave have up to 25 KB."""
 

@@ -107,6 +107,8 @@ def make_too_old_finding(version):
         ({"version": "1.9.1", "running": False}, make_too_old_finding("1.9.1")),
         ({"live_restore": True}, make_live_restore_finding(WRITE + RELOAD)),
         ({"daemon_json": {"live-restore": True}}, make_live_restore_finding(WRITE + RELOAD)),
+        ({"live_restore": True, "version": "28.5.2"}, make_live_restore_finding(WRITE + RESTART)),
+        ({"live_restore": True, "version": "29.3.0"}, make_live_restore_finding(WRITE + RELOAD)),
         ({"daemon_json": {"live-restore": False}}, None),
         (
             {"daemon_json": {"live-restore": True}, "running": False},

@@ -1,0 +1,124 @@
+"""The steps of the runbooks for hosts that are no tasks: a reboot, and the checks and restore of a
+fail-over."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import replace
+from pathlib import Path
+
+from overweave.core.command import change_script, query
+from overweave.core.errors import OverweaveError, Refused, UsageError
+from overweave.core.model import Host
+from overweave.core.parallel import CancelFlag
+from overweave.core.protocols import Activity
+from overweave.core.waiting import SystemClock, wait_until
+from overweave.overlay.gather import await_engines, gather_facts
+from overweave.overlay.session import connect
+from overweave.projects.console import run_in_container
+
+from .executor import FleetContext
+from .options import CHANGING, HOSTS
+from .runner import find_fleet_host, start_run
+from .running_projects import Selection, choose_container, list_service_rows
+from .session import Progress, confirm
+
+REBOOT_MARK = "/run/overweave-reboot"
+"""A file that does not outlast a reboot."""
+_REBOOT_SCRIPT = (
+    ': > "$1" && systemd-run --quiet --on-active=3 --timer-property=AccuracySec=1 systemctl reboot'
+)
+REJOIN_SECONDS = 180.0
+
+
+def _require_host(c: FleetContext, inventory: str | None, name: str) -> Host:
+    fleet, host = find_fleet_host(c, replace(HOSTS, inventory=inventory), name)
+    if not host:
+        raise UsageError(f"{name!r} is no host", hint=f"take one of {', '.join(fleet.names)}")
+    return host
+
+
+def _ask_host(c: FleetContext, inventory: str | None, name: str, *words: str) -> bool:
+    """Return whether a host answers, and a read-only command succeeds there."""
+    host = _require_host(c, inventory, name)
+    fleet = find_fleet_host(c, replace(HOSTS, inventory=inventory), name)[0].only({host.name})
+    try:
+        with connect(fleet, c.config) as session:
+            return session.hosts[host.name].ask(query(*words))[0].ok
+    except OverweaveError:
+        return False
+
+
+def is_host_up(c: FleetContext, host: str, inventory: str | None = None) -> bool:
+    return _ask_host(c, inventory, host, "true")
+
+
+def reboot_host(
+    c: FleetContext, host: str, inventory: str | None = None, *, yes: bool = False, seconds: float = 900.0
+) -> None:
+    """Reboot a host, and wait until it is back in the fleet. Raises `DeadlineExceeded` after ``seconds``."""
+    name = _require_host(c, inventory, host).name
+    with start_run(c, replace(CHANGING, task=c.task_name, inventory=inventory)) as run:
+        confirm(f"This reboots {name}, and restarts the containers that are still there.", yes=yes)
+        run.session.hosts[name].do(change_script(_REBOOT_SCRIPT, REBOOT_MARK))
+    Progress()(name, Activity("waiting until it has rebooted"))
+    wait_until(
+        lambda: _ask_host(c, inventory, name, "sh", "-c", f"[ ! -e {REBOOT_MARK} ] && docker version"),
+        what="the host is not back",
+        seconds=seconds,
+        clock=SystemClock(CancelFlag()),
+        host=name,
+        hint="look at its console; when it is back, go on with the next step",
+        interval=2,
+    )
+    with start_run(c, replace(HOSTS, inventory=inventory)) as run:
+        await_engines(run.session, REJOIN_SECONDS)
+
+
+def require_lost_service(c: FleetContext, host: str, service: str, inventory: str | None = None) -> None:
+    """Raise `Refused` unless a service is placed on a host, and that host does not answer."""
+    name = _require_host(c, inventory, host).name
+    with start_run(c, replace(HOSTS, inventory=inventory), skip_unreachable=True) as run:
+        placements = run.gather(gather_facts).placements
+        if name not in run.session.require_remaining_hosts().names:
+            raise Refused(
+                "the host answers, so its data is not lost",
+                host=name,
+                hint=f"`overweave drain {shlex.quote(name)} --move-data` moves its services with their data",
+            )
+    project, _, service = service.rpartition("/")
+    if not any(
+        name in p["services"].get(service, ()) for key, p in placements.items() if project in ("", key)
+    ):
+        raise Refused(
+            f"no service {service} is placed here",
+            host=name,
+            hint="see `overweave ps`; if it has failed over already, go on with a later step",
+        )
+
+
+def feed_service(
+    c: FleetContext,
+    service: str,
+    command: str,
+    file: Path,
+    inventory: str | None = None,
+    *,
+    yes: bool = False,
+) -> None:
+    """Run a shell command in a service's container, with a file of this machine as its input."""
+    project, _, service = service.rpartition("/")
+    with (
+        start_run(c, replace(HOSTS, inventory=inventory), skip_unreachable=True) as run,
+        file.open("rb") as source,
+    ):
+        rows = list_service_rows(run, Selection(None, project, None), service, "")
+        row = choose_container([row for row in rows if row.state == "running"], 1, service, "")
+        confirm(f"This gives {file} to `{command}` in {row.name} on {row.host}.", yes=yes)
+        words = ["exec", "-i", row.name, "sh", "-c", command]
+        if status := run_in_container(
+            run.session, row.host, "", words, {}, terminal=False, source=source.fileno()
+        ):
+            raise OverweaveError(
+                f"`{command}` has exited with {status}", host=row.host, hint="its message is above"
+            )
