@@ -15,33 +15,36 @@ validation:
   anchors: warn
 nav:
   - Home: index.md
-  - start.md
-  - Run:
+  - Start:
+      - start.md
+      - tutorial.md
       - up.md
-      - releases.md
-      - images.md
-      - data.md
-      - compose.md
+      - logins.md
       - proxy.md
-      - containers.md
-      - networks.md
+  - Change:
+      - change.md
+      - images.md
+  - Release and go back: releases.md
+  - Data: data.md
+  - Hosts:
+      - hosts.md
+      - playbooks.md
+      - upgrading.md
+      - on-the-hosts.md
   - Check and fix:
       - check.md
       - monitoring.md
       - troubleshooting.md
       - trace.md
-  - Operate:
-      - logins.md
-      - hosts.md
-      - playbooks.md
-      - upgrading.md
   - Understand:
       - concepts.md
-      - on-the-hosts.md
       - security.md
       - compare.md
       - scenarios/README.md
-  - Network:
+  - Networks:
+      - containers.md
+      - compose.md
+      - networks.md
       - backends.md
       - swarm.md
       - routed.md
@@ -74,7 +77,7 @@ plugins:
         cluster-store/overlay-by-consul.md: scenarios/README.md#with-consul
         cluster-store/overlay-by-etcd.md: scenarios/README.md#with-etcd
         cluster-store/playbooks.md: playbooks.md
-        compose-tutorial.md: up.md
+        compose-tutorial.md: tutorial.md
         contributing/lab.md: contributing/tests.md
         diagnosis.md: troubleshooting.md
         differences.md: containers.md#differences-from-one-host

@@ -100,7 +100,7 @@ def list_findings(ran):
 
 
 def test_tutorial_runs_as_written(tmp_path):
-    page = (CHECKOUT / "docs/up.md").read_text()
+    page = (CHECKOUT / "docs/tutorial.md").read_text()
     project, inventory = re.findall(r"^```yaml\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
     with create_swarm_bed(CURRENT, tmp_path) as bed:
         (bed.folder / "shop").mkdir()

@@ -1,4 +1,4 @@
-"""Each claim of the README and each promise of safety has a lab test that CI runs."""
+"""Each feature in the README and each promise of safety has a lab test that CI runs."""
 
 from __future__ import annotations
 
@@ -36,6 +36,7 @@ CLAIMS = {
     ),
     "`overweave watch`": "watch watch_shows_failure_and_recovery_in_terminal_and_in_history[docker28]",
     "shows who talks to whom": "compose tutorial_runs_as_written",
+    "only those connections": "compose tutorial_runs_as_written",
     "brings a container's port to your own machine": (
         "forward forward_follows_alias_to_container_on_another_host[docker28]"
     ),
@@ -48,9 +49,14 @@ CLAIMS = {
     "starts a healthy new container before it stops the old one": (
         "releases update_broken_release_and_rollback_lose_no_request[routed-1-2]"
     ),
+    "[undoes a release]": "releases update_broken_release_and_rollback_lose_no_request[routed-1-2]",
+    "returns to the one before": "releases update_broken_release_and_rollback_lose_no_request[routed-1-2]",
+    "destroys nothing that it did not write": (
+        "up running_project_is_adopted_and_moves_with_its_data[26-swarm]"
+    ),
     "starts no service without": "up_data backup_is_restored_onto_another_host_as_the_manual_says",
     "shows where the data is": "up_data backup_is_restored_onto_another_host_as_the_manual_says",
-    "A failed deployment rolls back": (
+    "A failed deployment of a network rolls back": (
         "take_back failure_in_last_step_rolls_back_and_restores_user_containers[docker28]"
     ),
     "even after Ctrl-C": "interrupt deploy_succeeds_after_earlier_deploy_was_interrupted[docker28]",
@@ -63,6 +69,9 @@ CLAIMS = {
     ),
     "no engine restarts": "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]",
     "engines restart once": "deploy consul_overlay_deploys_idempotently_and_redeploys_after_destroy",
+    "[the whole Consul deployment]": (
+        "deploy consul_overlay_deploys_idempotently_and_redeploys_after_destroy"
+    ),
     "Compose and": "engines overlay_across_four_engine_versions_supports_kamal_and_compose",
     "and Kamal": "engines overlay_across_four_engine_versions_supports_kamal_and_compose",
 }
