@@ -8,6 +8,18 @@ PAGE = CHECKOUT / "docs/containers.md"
 BRIDGE = "one bridge"
 BACKENDS = ("routed", "swarm")
 SAME = "same"
+OBSERVED = {
+    "the other network's container": "early-twin@early",
+    "the overlay's container": "shared-twin",
+    "the new name and the aliases": "new-name kept-alias",
+    "resolves": "prosody",
+    "no request fails": "0 of 36 fail",
+    "admitted": "client",
+    "visible": "02:00:00:12:34:56",
+    "one master": "1 of 2",
+    "two masters": "2 of 2",
+}
+"""The table's words for values that mean something only in their scenario."""
 
 
 def read_rows() -> list[dict[str, str]]:
@@ -23,4 +35,4 @@ def read_column(column: str) -> dict[str, str]:
     A row may name several observations, with semicolons between them.
     """
     rows = (row for row in read_rows() if row[column] != SAME)
-    return {what: row[column] for row in rows for what in row["case"].split("; ")}
+    return {what: OBSERVED.get(row[column], row[column]) for row in rows for what in row["case"].split("; ")}
