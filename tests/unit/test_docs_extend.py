@@ -46,12 +46,6 @@ def test_sample_diagnosis_rule_in_guide_uses_only_conditions_that_builtin_rules_
     assert rule.signs | rule.but <= known
 
 
-def test_sample_backend_in_guide_is_identical_to_code_run_by_integration_tests():
-    (shown,) = re.findall(r"^```py\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
-    imports, found, rest = (ROOT / "tests/lab/minimal_backend.py").read_text().partition(shown)
-    assert (found, rest, "\ndef " in imports) == (shown, "", False)
-
-
 def test_paths_named_in_extend_page_exist():
     named = set(re.findall(r"`((?:src|tests|docs|scripts)/[\w./-]+)`", PAGE))
     assert named

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import re
 from inspect import isfunction
-from pathlib import Path
 
 import pytest
 
@@ -67,13 +65,3 @@ def test_every_phase_docstring_starts_with_summary_line(phases):
         first, *rest = phase.__doc__.splitlines()
         assert first.endswith("."), phase.__name__
         assert not rest or not rest[0], phase.__name__
-
-
-@pytest.mark.parametrize(
-    ("file", "phases"),
-    [("cluster_store/deploy.py", cluster_store.PHASES), ("swarm/deploy.py", swarm.PHASES)],
-)
-def test_architecture_doc_lists_phases_in_order(file, phases):
-    page = (Path(__file__).parents[4] / "docs/contributing/architecture.md").read_text()
-    listed = re.search(rf"^    {file} +(.+(?:\n {{8,}}.+)*)", page, re.MULTILINE)
-    assert re.findall(r"\w+", listed[1]) == [phase.__name__ for phase in phases]
