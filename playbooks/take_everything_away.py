@@ -1,5 +1,5 @@
 """
-Remove the overlay, and restore the hosts.
+Remove the overlay from all hosts.
 
 When: you retire the fleet, or start over.
 

@@ -39,7 +39,7 @@ DESTROY_OPTIONS = HOSTS.plus("wait_lock", "network", "yes", "dry_run")
 )
 def destroy_overlay(c: FleetContext, options: Options = DESTROY_OPTIONS, dead: str = "") -> None:
     """
-    Remove the overlay, and leave the hosts as they were.
+    Remove the overlay from all hosts.
 
     Removes the network, those that apply-networks made, Consul with its data, the drop-in of docker.service,
     and images that Overweave brought. Refuses while a container of yours is on the network, running or not:

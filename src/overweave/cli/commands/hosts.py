@@ -112,7 +112,7 @@ def remove_host(
     address: str = "",
 ) -> None:
     """
-    Take a host out of the overlay, and leave it as it was.
+    Take a host out of the overlay.
 
     Refuses while a service or a container of yours is there. Removes all that Overweave has put there but
     data, and makes the other hosts forget it; nothing restarts there. With a cluster store, the host's engine
