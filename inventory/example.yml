@@ -56,7 +56,7 @@ underlay:                     # Encrypts all of the network's traffic between th
                               # range.
 
 open_firewall: true           # Opens the network's ports in each host's firewall, like
-                              # `--open-firewall`: docs/security.md. With `false`, the firewalls stay as they are.
+                              # `--open-firewall`: docs/on-the-hosts.md. With `false`, firewalls stay as they are.
                               # Without the key, Overweave keeps any rules that it added earlier up to date.
 
 monitor:                      # Installs the monitor, a service that keeps probing the network from each
