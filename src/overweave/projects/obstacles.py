@@ -184,8 +184,8 @@ def check_gateway_ports(bundle: Bundle, places: Places, facts: FleetFacts) -> It
             if backend_of(facts.fleet).traits.scope != "local":
                 yield error("placement.gateway", seen, matters="hosts have no address on an overlay", fix=fix)
             elif {*facts.fleet.names} - {*hosts}:
-                matters = f"each host has that address, so only containers on {abbreviate_names(hosts)} "
-                "reach the port"
+                callers = f"only containers on {abbreviate_names(hosts)}"
+                matters = f"each host has that address, so {callers} reach the port"
                 yield warning("placement.gateway", seen, matters=matters, fix=fix)
 
 
