@@ -16,7 +16,7 @@ from fabric.main import Fab
 from invoke.exceptions import Exit, ParseError
 
 from overweave.cli.execution.executor import FleetExecutor
-from overweave.cli.program import OverweaveProgram
+from overweave.cli.fabric_program import OverweaveProgram
 from overweave.cli.shell.collection import collect
 from overweave.cli.shell.habits import expand_short_names
 

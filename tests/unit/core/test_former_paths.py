@@ -19,6 +19,7 @@ from tests.unit.core.test_released_surface import read_signature
 from tests.unit.sessions import FakeSessionFleet
 
 from overweave.cli.shell import find_runbooks
+from overweave.cli.shell.broken_runbook import BrokenRunbook
 from overweave.core.former_names import MOVED
 from overweave.overlay.status import summarize
 
@@ -31,7 +32,7 @@ def test_every_released_runbook_still_loads(tmp_path):
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
         found = find_runbooks.load_runbook_folder(tmp_path / "playbooks")
-    broken = [name for name in found.task_names if isinstance(found[name], find_runbooks.BrokenRunbook)]
+    broken = [name for name in found.task_names if isinstance(found[name], BrokenRunbook)]
     assert broken == []
     assert len(found.task_names) == len(list((RELEASED / "playbooks").glob("*.py")))
 

@@ -9,7 +9,6 @@ import inspect
 import os
 from collections.abc import Callable
 from dataclasses import replace
-from enum import StrEnum
 from typing import Any, NoReturn
 
 import fabric
@@ -26,6 +25,7 @@ from overweave.core.wording import split_comma_list
 from . import messages
 from .inventory_file import STDIN, VAGRANT_PREFIX
 from .options import HELP, PROOF_REPORT_HELP, VERBOSITY, Options, Verbosity
+from .sections import Section as Section
 from .signals import install_interrupt_handlers
 
 
@@ -71,21 +71,6 @@ VAGRANT_OPTION = {
 """The option of every cluster task that takes an inventory."""
 REPORT_OPTIONS = (*PROOF_REPORT_HELP, "svg", "timeline")
 """Options that name the file of a report."""
-
-
-class Section(StrEnum):
-    """The headings of ``--list``, in their order."""
-
-    START = "Start here"
-    INSPECT = "See what is there"
-    CHANGE = "Change the overlay"
-    TUNNEL = "Encrypted tunnel"
-    INVENTORY = "Inventory"
-    SWARM = "Swarm"
-    STORE = "Store of engines up to Docker 20.10"
-    RUNBOOKS = "Runbooks"
-    LAB = "Lab on this machine"
-    OTHERS = "Your own"
 
 
 class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
@@ -261,7 +246,8 @@ class FleetExecutor(Executor):  # type: ignore[misc]
         expanded: list[Any] = [] if calls else super().expand_calls([], apply_hosts)
         for task in calls:
             call = Call(task=task) if isinstance(task, Task) else task
-            if isinstance(call.task, ClusterTask):
+            # A task of the catalogue stands for a cluster task.
+            if isinstance(call.task, ClusterTask) or getattr(call.task, "is_placeholder", False):
                 attributes = {
                     "task_name": call.called_as or call.task.name,
                     "host_names": names,

@@ -13,13 +13,15 @@ from typing import Any, TypedDict
 
 from invoke.collection import Collection
 from invoke.parser.argument import Argument
+from invoke.tasks import Task
 
-from overweave.cli.execution.executor import ClusterTask, Section
+from overweave.cli.execution.sections import Section
 from overweave.core.grouping import group_by_key
 
 from .find_runbooks import read_source
 
 CATALOGUE_FILE = Path(__file__).with_name("tasks.jsonl")
+OPTIONS_FILE = Path(__file__).with_name("options.jsonl")
 ARGUMENT_TYPES: dict[str, Any] = {kind.__name__: kind for kind in (str, int, float, bool, list)}
 ARGUMENT_FIELDS = ("names", "default", "help", "positional", "optional", "incrementable", "attr_name")
 
@@ -39,12 +41,14 @@ class CatalogueEntry(TypedDict):
     arguments: list[dict[str, Any]]
 
 
-class LazyTask(ClusterTask):
+class LazyTask(Task[Any]):
     """A placeholder for a task, which imports the real task only when it is called.
 
     To save time, it declares the task's options only if the task is on the command line: Invoke copies all
     options of all tasks several times.
     """
+
+    is_placeholder = True
 
     def __init__(self, entry: CatalogueEntry, load: Callable[[], Collection], *, names: bool) -> None:
         """Build the placeholder from a stored task description. ``load`` imports the real tasks, and
@@ -53,18 +57,35 @@ class LazyTask(ClusterTask):
         def body(c: object) -> None: ...
 
         body.__doc__ = entry["doc"]
-        super().__init__(
-            body, name=entry["name"], section=Section[entry["section"]], featured=entry["featured"]
-        )
+        super().__init__(body, name=entry["name"])
+        self.section, self.featured = Section[entry["section"]], entry["featured"]
         self._load = load
         self._arguments = entry["arguments"] if names else []
 
     def get_arguments(self, ignore_unknown_help: bool | None = None) -> list[Argument]:
-        return [Argument(**fields | {"kind": ARGUMENT_TYPES[fields["kind"]]}) for fields in self._arguments]
+        return list(map(_build_argument, self._arguments))
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """Import the real task and run it."""
         return self._load()[self.name](*args, **kwargs)
+
+
+def _build_argument(fields: dict[str, Any]) -> Argument:
+    return Argument(**fields | {"kind": ARGUMENT_TYPES[fields["kind"]]})
+
+
+def read_fabric_options() -> list[Argument]:
+    """Return the global options that Fabric adds to those of Invoke."""
+    return list(map(_build_argument, json.loads(OPTIONS_FILE.read_bytes())))
+
+
+def format_fabric_options() -> str:
+    """Return the content of options.jsonl."""
+    from fabric.main import Fab
+    from invoke.program import Program
+
+    added = Fab().core_args()[len(Program().core_args()) :]
+    return json.dumps(list(map(_serialise_argument, added))) + "\n"
 
 
 def compute_runbook_key(runbook: Path) -> str:

@@ -113,3 +113,4 @@ def _import_module_tasks(module: str) -> Collection:
 
 if __name__ == "__main__":
     catalogue.CATALOGUE_FILE.write_text(generate_catalogue())
+    catalogue.OPTIONS_FILE.write_text(catalogue.format_fabric_options())

@@ -15,12 +15,10 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-import fabric
 from invoke.collection import Collection
 from invoke.parser.context import ParserContext
 from invoke.tasks import Task
 
-from overweave.cli.execution.executor import ClusterTask
 from overweave.core.errors import UsageError
 from overweave.core.printable import to_safe_line
 
@@ -64,6 +62,9 @@ def load_runbooks(paths: Iterable[Path]) -> Collection:
             )
             broken |= dict.fromkeys(names, load_error)
     for name in broken.keys() - set(collection.task_names):
+        # Imported late: it needs Fabric.
+        from .broken_runbook import BrokenRunbook
+
         collection.add_task(BrokenRunbook(name, broken[name]))
     return collection
 
@@ -96,19 +97,6 @@ def parse_runbook_names(source: bytes, stem: str) -> list[str]:
         for decorator in node.decorator_list
         if _get_decorator_root_name(decorator) in imported
     ]
-
-
-class BrokenRunbook(ClusterTask):
-    """A placeholder for a runbook that can't be loaded. It raises the reason when it is called."""
-
-    def __init__(self, name: str, why: UsageError) -> None:
-        def call(c: fabric.Connection) -> None:
-            """Raise the error that kept the runbook from loading."""
-            raise why
-
-        call.__doc__ = f"CAN'T BE LOADED: {why.message}"
-        super().__init__(call, name=name, read_only=True)
-        self.why = why
 
 
 def read_source(path: Path) -> bytes:

@@ -9,7 +9,7 @@ from invoke.collection import Collection
 from invoke.parser.argument import Argument
 from invoke.parser.context import ParserContext
 
-from overweave.cli.execution.executor import Section
+from overweave.cli.execution.sections import Section
 
 SECTION_BY_PREFIX = {"runbook": Section.RUNBOOKS, "lab": Section.LAB}
 EXAMPLE_PREFIX = "Example: "

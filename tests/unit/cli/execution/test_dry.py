@@ -10,7 +10,7 @@ from invoke.collection import Collection
 from tests.unit.cli.shell.test_mistakes import run_cli
 
 from overweave.cli.execution.executor import FleetExecutor, cluster_task
-from overweave.cli.program import OverweaveProgram
+from overweave.cli.fabric_program import OverweaveProgram
 from overweave.cli.shell.collection import collect
 from overweave.core.errors import UsageError
 

@@ -13,7 +13,8 @@ from fabric.main import Fab
 
 from overweave.cli.execution.executor import FleetExecutor
 from overweave.cli.execution.options import HELP
-from overweave.cli.program import OverweaveProgram, adopt
+from overweave.cli.fabric_program import OverweaveProgram
+from overweave.cli.program import adopt
 from overweave.cli.shell import typos
 from overweave.cli.shell.collection import collect
 

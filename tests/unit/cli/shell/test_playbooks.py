@@ -15,8 +15,9 @@ from tests.unit.cli.shell.test_mistakes import run_cli
 
 from overweave.cli import runbook
 from overweave.cli.execution.executor import FleetExecutor
-from overweave.cli.program import OverweaveProgram
+from overweave.cli.fabric_program import OverweaveProgram
 from overweave.cli.shell import find_runbooks
+from overweave.cli.shell.broken_runbook import BrokenRunbook
 from overweave.cli.shell.collection import collect
 
 ROOT = Path(__file__).parents[4]
@@ -173,4 +174,4 @@ def test_documented_example_runbook_loads(tmp_path):
     code = re.search(r"^    from overweave.*?(?=^- )", page, re.MULTILINE | re.DOTALL)[0]
     (tmp_path / "own.py").write_text(textwrap.dedent(code))
     found = find_runbooks.load_runbook_folder(tmp_path)
-    assert not isinstance(found["add-and-back-up"], find_runbooks.BrokenRunbook)
+    assert not isinstance(found["add-and-back-up"], BrokenRunbook)
