@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from statistics import median
 
 from . import process
+from .round_trips import MAX_ROUND_TRIPS, run_lockstep
 from .targets import Target, conclude
+from .tools import install_revision
 from .workload import Workload, deployed, must, parser_of
 
 VOLUME = "/var/lib/docker/volumes/bench_data/_data"
@@ -22,35 +27,113 @@ def main(words: Sequence[str]) -> int:
     parser = parser_of("up", __doc__)
     parser.add_argument("--runs", type=int, default=3, help="of each (default: %(default)s)")
     parser.add_argument("--megabytes", type=int, default=1000, help="in the volume (default: %(default)s)")
-    parser.add_argument("--backend", default="swarm", help="default: %(default)s")
+    parser.add_argument("--backend", default="routed", help="default: %(default)s")
+    parser.add_argument("--only", choices=PARTS, action="append", help="measure only this; may be repeated")
+    parser.add_argument("--revision", help="measure this commit in place of the working tree")
     wanted = parser.parse_args(words)
     with (
         deployed(3, wanted.subnet, "--backend", wanted.backend) as workload,
-        tempfile.TemporaryDirectory() as folder,
+        tempfile.TemporaryDirectory() as temporary,
     ):
-        _write_project(workload, Path(folder))
-        workload.must("deploy-overlay", "--yes", "--compose", folder)
-        script, up, idle, idle_memory = map(
-            median, zip(*(_measure_start(workload, folder) for _ in range(wanted.runs)), strict=True)
-        )
-        print(
-            f"script {script:.1f} s, up {up:.1f} s; nothing to do {idle:.1f} s, {idle_memory:.0f} MB",
-            flush=True,
-        )
-        must(
-            workload.hosts[2],
-            "sh",
-            "-c",
-            f"head -c {wanted.megabytes}MB /dev/urandom | split -b 10MB - {VOLUME}/; sync",
-        )
-        tar, copy, whole, memory = map(
-            median, zip(*(_measure_move(workload, folder, turn) for turn in range(wanted.runs)), strict=True)
-        )
-        print(f"tar {tar:.1f} s, copy and verify {copy:.1f} s; the whole run {whole:.1f} s, {memory:.0f} MB")
-    return conclude(
-        Target("up, against the script", 1.5, "x", up / script),
-        Target("copying and verifying a volume, against tar", 1.5, "x", copy / tar),
-    )
+        (folder := Path(temporary, "bench")).mkdir()
+        checkout = install_revision(wanted.revision) if wanted.revision else None
+        _write_project(workload, folder)
+        project = Project(workload, folder, checkout, wanted.runs, wanted.megabytes)
+        project.run("deploy-overlay")
+        project.run("up", *PLACES)
+        return conclude(*(target for name in wanted.only or PARTS for target in PARTS[name](project)))
+
+
+@dataclass(frozen=True)
+class Project:
+    workload: Workload
+    folder: Path
+    checkout: Path | None
+    runs: int
+    megabytes: int
+
+    def run(self, task: str, *options: str) -> process.Ended:
+        words = ("--yes", "--compose", str(self.folder), *options)
+        return self.workload.must(task, *words, checkout=self.checkout)
+
+    def run_script(self, action: str) -> float:
+        addresses = (host.address for host in self.workload.hosts)
+        return _run_script(self.workload, action, str(self.folder), *addresses)
+
+    def take_medians(self, measure: Callable[[int], Sequence[float]]) -> list[float]:
+        return [median(figures) for figures in zip(*map(measure, range(self.runs)), strict=True)]
+
+
+def _compare_daily_runs(project: Project) -> list[Target]:
+    def measure(turn: int) -> list[float]:
+        (project.folder / ".env").write_text(f"VERSION={turn}\n")
+        changed = [project.run_script("update"), project.run("up").seconds]
+        return [*changed, project.run_script("update"), project.run("up").seconds]
+
+    project.run_script("update")
+    script, changed, idle_script, idle = project.take_medians(measure)
+    print(f"one changed variable: script {script:.1f} s, up {changed:.1f} s")
+    print(f"nothing to do: script {idle_script:.1f} s, up {idle:.1f} s", flush=True)
+    for host in project.workload.hosts:
+        must(host, "docker", "compose", "-p", "script", "down")
+    return [
+        Target("one changed variable, against the script", 1.2, "x", changed / script),
+        Target("nothing to do, against the script", 0.8, "x", idle / idle_script),
+    ]
+
+
+def _count_round_trips(project: Project) -> list[Target]:
+    with run_lockstep() as relay:
+        (config := project.folder.parent / "ssh_config").write_text(relay.ssh_config)
+        project.run("up", "-S", str(config))
+    return [Target("round trips with nothing to do", MAX_ROUND_TRIPS, "times", relay.rounds)]
+
+
+def _compare_file_counts(project: Project) -> list[Target]:
+    seconds, files = [], project.folder / "www"
+    for count in (4_000, 40_000):
+        for number in range(count):
+            if not (path := files / f"{number // 100}/{number}.txt").exists():
+                path.parent.mkdir(exist_ok=True)
+                path.write_text(f"{number:9}\n" * 200)
+        # The second run is the first to find the files settled on the host.
+        for _ in range(2):
+            project.run("up")
+        seconds += project.take_medians(lambda turn: [project.run("up").seconds])
+        print(f"nothing to do with {count:,} mounted files: {seconds[-1]:.1f} s", flush=True)
+    for path in files.iterdir():
+        shutil.rmtree(path)
+    return [Target("40,000 mounted files, against 4,000", 2, "x", seconds[1] / seconds[0])]
+
+
+def _compare_first_starts(project: Project) -> list[Target]:
+    def measure(turn: int) -> list[float]:
+        project.run("down", "--volumes")
+        script = project.run_script("start")
+        project.run("down", "--volumes")
+        return [script, project.run("up", *PLACES).seconds]
+
+    script, up = project.take_medians(measure)
+    print(f"first start: script {script:.1f} s, up {up:.1f} s", flush=True)
+    return [Target("a first start, against the script", 1.5, "x", up / script)]
+
+
+def _compare_moves(project: Project) -> list[Target]:
+    workload = project.workload
+    fill = f"head -c {project.megabytes}MB /dev/urandom | split -b 10MB - {VOLUME}/; sync"
+    must(workload.hosts[2], "sh", "-c", fill)
+    tar, copy, whole, memory = project.take_medians(partial(_measure_move, project))
+    print(f"tar {tar:.1f} s, copy and verify {copy:.1f} s; the whole run {whole:.1f} s, {memory:.0f} MB")
+    return [Target("copying and verifying a volume, against tar", 1.5, "x", copy / tar)]
+
+
+PARTS = {
+    "daily": _compare_daily_runs,
+    "round-trips": _count_round_trips,
+    "files": _compare_file_counts,
+    "start": _compare_first_starts,
+    "move": _compare_moves,
+}
 
 
 def _write_project(workload: Workload, folder: Path) -> None:
@@ -59,8 +142,14 @@ def _write_project(workload: Workload, folder: Path) -> None:
     services = {
         "db": server | {"healthcheck": health, "volumes": ["data:/data"]},
         "api": server | {"healthcheck": health, "depends_on": {"db": {"condition": "service_healthy"}}},
-        "web": server | {"volumes": ["./web.conf:/web.conf:ro"], "depends_on": ["api"]},
+        "web": server
+        | {
+            "volumes": ["./web.conf:/web.conf:ro", "./www:/www:ro"],
+            "depends_on": ["api"],
+            "environment": ["VERSION"],
+        },
     }
+    (folder / "www").mkdir()
     (folder / "web.conf").write_text("settings\n")
     (folder / "compose.yaml").write_text(
         json.dumps({"name": "bench", "services": services, "volumes": {"data": {}}})
@@ -78,22 +167,13 @@ def _run_script(workload: Workload, *words: str) -> float:
     return done.seconds
 
 
-def _measure_start(workload: Workload, folder: str) -> tuple[float, float, float, float]:
-    """Return the seconds of the script, of `up` and of a second `up`, and the latter's megabytes."""
-    options = ("--yes", "--compose", folder)
-    workload.must("down", "--volumes", *options)
-    script = _run_script(workload, "start", folder, *(host.address for host in workload.hosts))
-    workload.must("down", "--volumes", *options)
-    first, second = (workload.must("up", *options, *PLACES) for _ in range(2))
-    return script, first.seconds, second.seconds, second.megabytes
-
-
-def _measure_move(workload: Workload, folder: str, turn: int) -> tuple[float, float, float, float]:
+def _measure_move(project: Project, turn: int) -> tuple[float, float, float, float]:
     """Return the seconds of tar, of our copy and of the whole run, and that run's megabytes."""
+    workload = project.workload
     source, target = workload.hosts[2 - turn % 2], workload.hosts[1 + turn % 2]
     tar = _run_script(workload, "copy", VOLUME, source.address, target.address)
     must(target, "rm", "-r", "/var/lib/docker/copy")
-    moved = workload.must("up", "--yes", "--compose", folder, "--move-data", f"--place=db={target.name}")
+    moved = project.run("up", "--move-data", f"--place=db={target.name}")
     must(source, "docker", "volume", "rm", "bench_data")
     began, ended = map(float, re.findall(r"([\d.]+) s .* (?:copy and verify|remove db)", moved.err))
     return tar, ended - began, moved.seconds, moved.megabytes

@@ -16,7 +16,7 @@ import socket
 import subprocess
 import tarfile
 import threading
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 
 from tests.contract.swarms import NO_SWARM, FakeSwarmMixin
 
@@ -246,6 +246,9 @@ class FakeEngine(FakeSwarmMixin):
     def version(self):
         with self._call("reading the engine's version"):
             return {"Version": "20.10.5+dfsg1", "ApiVersion": "1.41"}
+
+    def read_ahead(self, *methods):
+        return nullcontext()
 
     def info(self):
         with self._call("reading the engine's state"):

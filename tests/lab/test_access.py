@@ -213,7 +213,7 @@ def test_sudo_password_is_prompted_once_and_wrong_password_fails(bed):
 
 def test_declined_destroy_confirmation_changes_nothing(deployed):
     before = deployed.state()
-    question = "This removes the overlay from host1, host2, host3. [y/N] "
+    question = "This removes the overlay from host1, host2, host3. Go on? [y/N] "
     status, shown = run_in_terminal(deployed, "destroy-overlay", answers=[(question, "n")])
     assert status == 2
     assert shown.endswith(

@@ -195,7 +195,9 @@ def test_plan_lists_only_connections_newly_forbidden_by_policy(fleet):
     os.write(terminal, b"n\ny\n")
     for status in (2, 0):
         asked = fleet.fab("deploy-overlay", *FLEET_OPTIONS, stdin=terminal_input)
-        assert "cuts 2 open connections, and forbids 1 connection that ended lately. [y/N]" in asked.err
+        assert (
+            "cuts 2 open connections, and forbids 1 connection that ended lately. Go on? [y/N]" in asked.err
+        )
         assert (asked.status, fleet.lab.host("host2").run(("test", "-e", POLICY_FILE)).ok) == (
             status,
             not status,

@@ -7,6 +7,7 @@ methods raise errors from the `errors` tree, with ``host`` set.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from typing import Any, ParamSpec, Protocol, TypeVar
 
 from .command import Change, CommandResult, Query, Secret
@@ -81,6 +82,9 @@ class Stream(Protocol):
 
 class EngineReader(Protocol):
     """The read-only half of the engine API. Objects have the form that the engine documents."""
+
+    def read_ahead(self, *methods: str) -> AbstractContextManager[None]:
+        """Return a context in which these methods, called in this order, take one round trip together."""
 
     def version(self) -> Json:
         """Return the answer to Docker's ``GET /version``."""

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import field, replace
+from functools import partial
 
 from overweave.core.compose import ComposeProject
-from overweave.core.errors import raise_refusals
+from overweave.core.errors import FleetError, Refused, raise_refusals
 from overweave.core.findings import Severity
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
+from overweave.core.parallel import start_in_background
 from overweave.overlay import deploy
-from overweave.overlay.fleet_networks import find_fleet_networks, find_outdated_networks
+from overweave.overlay.deployment_plan import plan_deployment
+from overweave.overlay.fleet_networks import find_fleet_networks, find_outdated_networks, list_networks
+from overweave.overlay.preflight.checks import run_preflight_checks
 from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.proof.proof_record import find_unproven_networks
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
@@ -64,6 +69,40 @@ def preview_further_networks(
     return reconciliation.plan
 
 
+def are_networks_settled(session: Session, projects: tuple[ComposeProject, ...]) -> bool:
+    """Return whether a deployment would change nothing, and all networks have a valid proof on record.
+
+    It goes by the session's facts, without preflight's tests of the machines and of the paths between them.
+    The warnings of a settled fleet are shown.
+    """
+    from overweave.networks.declared.run import gather_network_state, plan_and_check_networks
+    from overweave.networks.declared.selection import NetworkSelection
+
+    facts, selection = session.found, NetworkSelection(projects, listed=False, restarts=True)
+    if not all(host.running and host.before for host in facts.hosts.values()):
+        return False
+    unproven = start_in_background(partial(find_unproven_networks, session, facts, list_networks(facts)))
+    if facts.fleet.open_firewall:
+        from overweave.overlay.open_firewalls import gather_firewall_rules
+
+        facts = gather_firewall_rules(session, facts)
+    try:
+        findings = run_preflight_checks(facts)
+        if plan_deployment(facts, known=findings):
+            return False
+        observed = gather_network_state(session, selection, facts)
+        further, more = plan_and_check_networks(session, observed, replaces=False, selection=selection)
+    except (Refused, FleetError):
+        return False
+    if further.plan or further.refused or unproven():
+        return False
+    for finding in (finding for finding in (*findings, *more) if finding.severity is Severity.WARNING):
+        session.progress(finding.where, finding.line)
+    for note in further.notes:
+        session.progress("", f"warning: {note}")
+    return True
+
+
 def deploy_all_networks(
     session: Session,
     projects: tuple[ComposeProject, ...] = (),
@@ -75,6 +114,7 @@ def deploy_all_networks(
     prove_all: bool = False,
     adopts: bool = False,
     shows_all: bool = False,
+    gathered: FleetFacts | None = None,
 ) -> FleetDeployment:
     """Deploy and prove the main network, then the networks of ``projects`` and those that the fleet has.
 
@@ -90,7 +130,12 @@ def deploy_all_networks(
         before(Plan(plan.stages + further.stages) if shows_all else plan)
 
     main = deploy.deploy(
-        session, replace_network=replace_network, batch=batch, before=check_and_confirm, about=about
+        session,
+        replace_network=replace_network,
+        batch=batch,
+        before=check_and_confirm,
+        about=about,
+        gathered=gathered,
     )
     if (main.matrix and main.matrix.failed) or not (projects or _has_further_networks(main.facts)):
         return FleetDeployment(main)

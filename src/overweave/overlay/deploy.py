@@ -61,14 +61,15 @@ def deploy(
     batch: Batch = ALL_AT_ONCE,
     before: Callable[[Plan], None] = lambda plan: None,
     about: Collection[str] = (),
+    gathered: FleetFacts | None = None,
 ) -> Deployment:
     """Deploy the container network: run preflight, apply plans until nothing differs, then test connectivity.
 
     ``before`` is called with each plan. It may raise to stop before that plan changes anything. There is a
     second plan if an engine was down or missing: only when it runs do we see what else has to change.
-    ``about`` names the only hosts that may change, if not all.
+    ``about`` names the only hosts that may change, if not all. Pass ``gathered`` if the facts are fresh.
     """
-    checked, facts = run_preflight(session, replace_network=replace_network)
+    checked, facts = run_preflight(session, replace_network=replace_network, gathered=gathered)
     make_next_plan = partial(
         build_deployment_plan, session, replace_network=replace_network, batch=batch, about=about
     )
@@ -144,10 +145,12 @@ def _install_docker_then_deploy(
     return replace(rest, plan=Plan(plan.stages + rest.plan.stages))
 
 
-def run_preflight(session: Session, *, replace_network: bool = False) -> tuple[Preflight, FleetFacts]:
+def run_preflight(
+    session: Session, *, replace_network: bool = False, gathered: FleetFacts | None = None
+) -> tuple[Preflight, FleetFacts]:
     """Find what would break a deployment. Leaves nothing on the hosts."""
     started = session.clock.monotonic()
-    facts = gather_after_election(session)
+    facts = gathered or gather_after_election(session)
     await_image_findings = start_in_background(partial(image_sources.check_deployment_images, session, facts))
     facts = gather_details(session, facts)
     problems = sorted(

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from dataclasses import replace
+from functools import partial
 from typing import TypeVar
 
 from overweave.core.errors import EngineSilent
-from overweave.core.parallel import ParallelResults
+from overweave.core.parallel import ParallelResults, start_in_background
 from overweave.core.protocols import Activity, Clock
 from overweave.core.waiting import holds_within
 from overweave.remote.facts.docker.engine import Engine
@@ -41,7 +42,7 @@ def gather_facts(session: Session, affected: Collection[str] | None = None) -> F
     After a change, pass its `Done.affected_facts`, and the session's other facts are kept.
     """
     session.progress("", Activity("gathering facts"))
-    hosts = _gather_hosts(session, affected)
+    hosts = session.early_facts.pop()() if session.early_facts else _gather_hosts(session, affected)
     if session.lock.shared and has_leftover_probes(hosts.values()):
         # They may be those of a live reader. What is still there in this run's turn was left by a dead one.
         with session.turn():
@@ -51,6 +52,12 @@ def gather_facts(session: Session, affected: Collection[str] | None = None) -> F
         fleet = replace(fleet, open_firewall=True)
     session.continue_with(resolve_monitor(fleet, hosts))
     return session.remember(backend_of(session.fleet).gather(session, hosts))
+
+
+def begin_gathering(session: Session) -> None:
+    """Ask the hosts for their facts in the background. The caller must change nothing before its next
+    `gather_facts`, which takes them."""
+    session.early_facts[:] = [start_in_background(partial(_gather_hosts, session))]
 
 
 def gather_after_election(session: Session, affected: Collection[str] | None = None) -> FleetFacts:

@@ -24,6 +24,7 @@ from overweave.core.waiting import SystemClock
 from overweave.remote.audit import Audit, NullAudit, Run
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.lock import FleetLock, ReaderTurns, hold_fleet_lock
 from overweave.remote.ssh.host import SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
@@ -48,6 +49,7 @@ class Session:
     - ``unstarted``: errors about containers that did not start again after their engine restarted.
     - ``turns``: the lock that keeps concurrent read-only runs from probing at the same time; None if this
       run has the hosts to itself.
+    - ``early_facts``: waits for the hosts' facts, if `begin_gathering` has asked for them.
     """
 
     wanted: Fleet
@@ -63,6 +65,7 @@ class Session:
     not_asked: UnreachableHosts | None = None
     hanging: Mapping[str, SshHost] = field(default_factory=dict)
     turns: ReaderTurns | None = None
+    early_facts: list[Callable[[], dict[str, HostFacts]]] = field(default_factory=list)
 
     @property
     def fleet(self) -> Fleet:

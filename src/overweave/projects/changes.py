@@ -1,9 +1,9 @@
-"""Says what a run means for mounted files and variables, and who has deployed before. Pure."""
+"""Says what a run means for services, mounted files and variables, and who has deployed before. Pure."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from shlex import quote
 from typing import NamedTuple
 
@@ -14,8 +14,9 @@ from overweave.core.wording import format_count
 
 from .data.copies import describe_path
 from .facts import States
-from .model import Bundle
+from .model import JOB_CONDITION, Bundle
 from .shipment import Shipment
+from .starts import Starts
 
 FILE_NOTES = {
     KEEP: "{host} keeps what was written there: yours differ in {files} of {mount}. "
@@ -27,6 +28,32 @@ FILE_NOTES = {
     SET_ASIDE: "{host} loses {files} of {mount}, and keeps a copy",
 }
 FILE_STATES = {KEEP: "differs", LEFT_OVER: "left over", REPLACE: "replaced", SET_ASIDE: "set aside"}
+
+
+UNCHANGED = "unchanged"
+OUTCOMES = ("built", "started", "updated", "restarted", "run", "removed", UNCHANGED)
+RESTART_REASONS = ("is to be recreated", "restarts with a dependency", "is not ready")
+Outcomes = Mapping[str, Sequence[str]]
+"""The names of a project's services, by what a run does to them. A built one is there twice."""
+
+
+def list_outcomes(
+    bundle: Bundle, states: States, starts: Starts, built: Iterable[str], removed: Iterable[str]
+) -> Outcomes:
+    reasons = group_by_key((name, reason) for (name, _), reason in starts.items())
+
+    def choose_outcome(name: str) -> str:
+        if name not in reasons:
+            return UNCHANGED
+        if name in bundle.find_awaited(JOB_CONDITION):
+            return "run"
+        if not any(state.runs(name) for state in states.values()):
+            return "started"
+        return "restarted" if {*reasons[name]} <= {*RESTART_REASONS} else "updated"
+
+    found = group_by_key((choose_outcome(name), name) for name in bundle.services)
+    found |= {"built": sorted({*built}), "removed": sorted({*removed} - {*bundle.services})}
+    return {outcome: found[outcome] for outcome in OUTCOMES if found.get(outcome)}
 
 
 class HostFiles(NamedTuple):

@@ -23,7 +23,9 @@ from overweave.overlay.interface.lookup import describe_control_plane
 from overweave.overlay.session import Session
 
 if TYPE_CHECKING:
+    from .changes import Outcomes
     from .facts import States
+    from .plan import ProjectPlan
 
 HAS_RECORDS = query("test", "-d", STATE_FOLDER)
 
@@ -86,6 +88,25 @@ def check_placements(
                     )
                 )
     return findings
+
+
+def confirm_outcomes(session: Session, project: ProjectPlan) -> Outcomes:
+    """Return what an applied plan has done to the services. One that kept its containers is unchanged, as
+    after a pull or a build that gave the same image."""
+    from .changes import OUTCOMES, UNCHANGED
+    from .facts import survey_fleet
+
+    outcomes = {outcome: [*project.outcomes.get(outcome, ())] for outcome in OUTCOMES}
+    states = survey_fleet(session)[0].get(project.name, {}) if outcomes["updated"] else {}
+    for name in [*outcomes["updated"]] if states else ():
+        if _list_ids(states, name) == _list_ids(project.states, name):
+            outcomes["updated"].remove(name)
+            outcomes[UNCHANGED].append(name)
+    return {outcome: names for outcome, names in outcomes.items() if names}
+
+
+def _list_ids(states: States, service: str) -> set[str]:
+    return {container.id for state in states.values() for container in state.list_containers(service)}
 
 
 def _find_unfinished(project: str, states: States, ignored: Container[tuple[str, str]]) -> Iterator[Finding]:

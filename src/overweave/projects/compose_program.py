@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
+from overweave.agent.runtime.cache import CACHE_FOLDER
 from overweave.core.command import CommandResult, query_script
 from overweave.core.findings import Finding, Severity
 from overweave.core.frozen import frozen
@@ -56,7 +57,24 @@ class HostCompose:
         return feature and f"it has no buildx, which its Compose {self.version} needs for {feature}"
 
 
-@define_question(query_script("command -v dockerd > /dev/null || exit; docker compose version --short; true"))
+_VERSION_SCRIPT = """\
+command -v dockerd > /dev/null || exit
+own=${DOCKER_CONFIG:-$HOME/.docker}
+stamp=$(stat -Lc '%n %i %s %z' "$(command -v docker)" "$own/cli-plugins/docker-compose" \\
+  /usr/lib*/docker/cli-plugins/docker-compose /usr/local/lib*/docker/cli-plugins/docker-compose 2> /dev/null)
+if [ ! -d "${1%/*}" ] || grep -qs cliPluginsExtraDirs "$own/config.json"; then
+  docker compose version --short
+elif noted=$(cat "$1" 2> /dev/null) && [ "${noted%|*}" = "$stamp" ]; then
+  echo "${noted##*|}"
+else
+  version=$(docker compose version --short) && echo "$version" && echo "$stamp|$version" > "$1"
+fi
+true
+"""
+"""Asking Compose takes a host 0.2 s, so a deployed one keeps the answer until a plugin's file changes."""
+
+
+@define_question(query_script(_VERSION_SCRIPT, f"{CACHE_FOLDER}/compose-version"))
 def _version_question(result: CommandResult) -> tuple[bool, str]:
     return result.ok, to_safe_line(result.stdout, 40)
 

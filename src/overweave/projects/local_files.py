@@ -12,11 +12,13 @@ from dataclasses import field
 from pathlib import Path
 from typing import NamedTuple
 
+from overweave.agent.model.file_stamps import DigestCache
 from overweave.agent.model.shipping import (
     FOLDER,
     LINK,
 )
 from overweave.agent.project.frames import CHUNK_BYTES
+from overweave.core.files import get_state_folder
 from overweave.core.frozen import frozen
 from overweave.inventory.compose.text import ComposeError, LimitExceeded, read_project_file
 
@@ -33,7 +35,7 @@ INVENTORY = "inventory/overweave.yml"
 class LocalFile:
     """A file, folder or link to be shipped. Without a ``group``, it gets that of the host's Docker."""
 
-    source: Path | bytes = field(repr=False)
+    source: Path | str | bytes = field(repr=False)
     signature: str = field(repr=False)
     mode: int = 0o640
     owner: int = 0
@@ -49,7 +51,7 @@ class LocalFile:
             yield self.source
             return
         try:
-            with self.source.open("rb") as file:
+            with open(self.source, "rb") as file:
                 yield from iter(lambda: file.read(CHUNK_BYTES), b"")
         except OSError as e:
             raise make_unreadable_error(e) from e
@@ -77,50 +79,59 @@ def make_unreadable_error(error: OSError) -> ComposeError:
     )
 
 
+def open_digest_cache(folder: Path) -> DigestCache:
+    """Return the digests that earlier runs have noted for a project's folder."""
+    try:
+        (caches := get_state_folder() / "digests").mkdir(0o700, parents=True, exist_ok=True)
+    except OSError:
+        return DigestCache("")
+    return DigestCache(str(caches / hashlib.sha256(os.fsencode(folder)).hexdigest()[:32]))
+
+
 class FileScanner:
     """Lists a project's files within the limits, and reads each once. The methods raise `OSError`.
 
-    The files of a new tree are `UNREAD` until `hash_tree`, so that a project which is too large is refused at
-    once. ``skipped`` are the folders that no tree includes. The links in ``followed`` are shipped as what
-    they lead to, because Compose needs a path behind them.
+    The files of a new tree that the ``cache`` lacks are `UNREAD` until `hash_tree`, so that a project which
+    is too large is refused at once. ``skipped`` are the folders that no tree includes. The links in
+    ``followed`` are shipped as what they lead to, because Compose needs a path behind them.
     """
 
-    def __init__(self, saved: SavedFiles | None = None) -> None:
-        self._saved = saved
+    def __init__(self, saved: SavedFiles | None = None, cache: DigestCache | None = None) -> None:
+        self._saved, self._cache = saved, cache or DigestCache("")
+        self._infos: dict[object, os.stat_result] = {}
         self.skipped: set[Path] = set()
-        self.followed: set[Path] = set()
-        self._files: dict[Path, LocalFile] = {}
-        self._digests: dict[Path | bytes, str] = {}
-        self._bytes = 0
+        self.followed: set[str] = set()
+        self._files: dict[str, LocalFile] = {}
+        self._digests: dict[object, str] = {}
+        self._bytes, self._user = 0, os.geteuid()
 
     def follow_links(self, paths: Iterable[Path], folder: Path) -> None:
         """Follow those links on the way to these paths that would lead nowhere on a host, because they are
         absolute or leave the project's ``folder``."""
         links = {part for path in paths for part in (path, *path.parents) if part.is_symlink()}
         self.followed.update(
-            link
+            str(link)
             for link in links
             if link.readlink().is_absolute() or not link.resolve().is_relative_to(folder.resolve())
         )
 
     def scan_file(self, path: Path) -> LocalFile:
         """Describe the file that a path leads to."""
-        return self._scan_entry(path.resolve())
+        return self._scan_entry(os.path.realpath(path))
 
     def scan_tree(self, top: Path, *, is_writable: bool = False) -> Tree:
         """Describe a mounted path with all below it, except for git's data. Raises `LocalDatabase`."""
-        tree, pending = {}, ["."]
+        # Plain text, because `Path` would take most of the time for a large tree.
+        tree, skipped = {".": self.scan_file(top)}, {*map(str, self.skipped)}
+        base, pending = f"{top}/".replace("//", "/"), [""] if tree["."].signature == FOLDER else []
         while pending:
-            name = pending.pop()
-            tree[name] = self._scan_entry(top / name) if name != "." else self.scan_file(top)
-            children = os.listdir(top / name) if tree[name].signature == FOLDER else []
+            children = os.listdir(base + (folder := pending.pop()))
             if is_writable and DATABASE_FILES.intersection(children):
                 raise LocalDatabase
-            pending += (
-                os.path.normpath(f"{name}/{child}")
-                for child in children
-                if child != ".git" and top / name / child not in self.skipped
-            )
+            for name in (folder + child for child in children if child != ".git"):
+                if base + name not in skipped:
+                    tree[name] = file = self._scan_entry(base + name)
+                    pending += [f"{name}/"] if file.signature == FOLDER else []
         return _drop_unshipped(tree)
 
     def scan_context(self, top: Path, dockerfile: str) -> Tree:
@@ -139,7 +150,7 @@ class FileScanner:
                 is_kept = not rules.excludes(matches)
                 missing = name if is_kept else ""
                 while missing and missing not in tree:
-                    tree[missing], missing = self._scan_entry(top / missing), os.path.dirname(missing)
+                    tree[missing], missing = self._scan_entry(str(top / missing)), os.path.dirname(missing)
                 if (is_kept or rules.may_keep_below(name)) and self._is_folder(top / name):
                     pending.append((f"{name}/", matches))
         own = (
@@ -159,39 +170,46 @@ class FileScanner:
         if file.source not in self._digests:
             with open(file.source, "rb") as stream:
                 self._digests[file.source] = hashlib.file_digest(stream, "sha256").hexdigest()
+            self._cache.note(self._infos[file.source], self._digests[file.source])
         return LocalFile(file.source, self._digests[file.source], file.mode, file.owner, file.group)
 
     def _is_folder(self, path: Path) -> bool:
-        return stat.S_ISDIR((path.stat() if path in self.followed else path.lstat()).st_mode)
+        return stat.S_ISDIR((path.stat() if str(path) in self.followed else path.lstat()).st_mode)
 
-    def _scan_entry(self, path: Path) -> LocalFile:
-        path = path.resolve() if path in self.followed else path
+    def _scan_entry(self, path: str) -> LocalFile:
+        path = os.path.realpath(path) if path in self.followed else path
         if path in self._files:
             return self._files[path]
-        if self._saved and not path.parent.resolve().joinpath(path.name).is_relative_to(self._saved.root):
+        if self._saved and not Path(path).parent.resolve().joinpath(Path(path).name).is_relative_to(
+            self._saved.root
+        ):
             # Otherwise, a host could make this machine send it any file.
             raise ComposeError(
                 f"the saved release names {path}, which is outside it",
                 hint="check out the release, and run `overweave up`",
             )
-        info = path.lstat()
+        info = self._infos[path] = os.lstat(path)
         self._bytes += info.st_size
         if (is_large := self._bytes > MAX_BYTES) or len(self._files) >= MAX_FILES:
             limit = f"{MAX_BYTES >> 30} GB" if is_large else f"{MAX_FILES:,} files"
             raise LimitExceeded(
-                f"with {_find_bulk([*self._files, path], by_size=is_large)}, the project ships more "
+                f"with {_find_bulk([*map(Path, (*self._files, path))], by_size=is_large)}, the project "
+                f"ships more "
                 f"than {limit}",
                 hint="exclude data in .dockerignore; or keep it on the host, and mount it by an "
                 "absolute path",
             )
-        if stat.S_ISREG(info.st_mode) and not os.access(path, os.R_OK):
-            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
-        signature = {stat.S_IFDIR: FOLDER, stat.S_IFREG: UNREAD}.get(stat.S_IFMT(info.st_mode), "")
-        if stat.S_ISLNK(info.st_mode):
+        is_own = info.st_uid == self._user and info.st_mode & stat.S_IRUSR
+        if stat.S_ISREG(info.st_mode) and not (is_own or os.access(path, os.R_OK)):
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), path)
+        signature = FOLDER if stat.S_ISDIR(info.st_mode) else ""
+        if stat.S_ISREG(info.st_mode):
+            signature = self._cache.recall(info) or UNREAD
+        elif stat.S_ISLNK(info.st_mode):
             signature = LINK + os.readlink(path)
         attributes = info.st_mode & 0o1777, info.st_uid, info.st_gid
         if self._saved:
-            attributes = self._saved.attributes.get(path, (0o755, 0, 0))
+            attributes = self._saved.attributes.get(Path(path), (0o755, 0, 0))
         self._files[path] = LocalFile(path, signature, *attributes)
         return self._files[path]
 

@@ -60,7 +60,9 @@ def parse_places(options: Sequence[str], bundles: Sequence[Bundle], fleet: Fleet
         for host in hosts:
             if not (name := names.get(host) or names.get(parse_host(host).name)):
                 raise UsageError(
-                    f"--place: {host!r} is no host", hint=f"take one of {join_first_items(fleet.names, 30)}"
+                    f"--place: {host!r} is no host",
+                    hint=f"take one of {join_first_items(fleet.names, 30)}; "
+                    "to add a host, also name it in `-H` or in the inventory",
                 )
             wishes[project].setdefault(service, []).append(name)
     return dict(wishes)

@@ -17,10 +17,12 @@ from overweave.remote.steps import Plan, Stage, Step, abbreviate_names, make_pla
 
 from .changes import (
     HostFiles,
+    Outcomes,
     describe_other_deployer,
     find_changed_variables,
     find_last_deployment,
     list_host_files,
+    list_outcomes,
 )
 from .compose_program import FIRST_WITH_STABLE_HASH, HostCompose
 from .data.cases import Namesake
@@ -102,6 +104,7 @@ class ProjectPlan:
     strategies: Mapping[str, Strategy]
     changes_data: bool
     abandoned: Mapping[str, Sequence[str]]
+    outcomes: Outcomes
 
     @property
     def name(self) -> str:
@@ -294,6 +297,13 @@ class ProjectPlanner:
             },
             changes_data=bool(data.moves or data.renewals or data.replaced),
             abandoned=placement["abandoned"],
+            outcomes=list_outcomes(
+                bundle,
+                states,
+                starts,
+                (build.service for builds in self._images.builds.values() for build in builds),
+                (name for step in (*early, *late) for name in step.services),
+            ),
         )
 
     def _settle_updates(self) -> Iterator[Step]:

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from overweave.agent.model.file_stamps import DigestCache
 from overweave.agent.model.shipping import (
     ABSENT,
     DATABASE,
@@ -41,7 +42,15 @@ from overweave.remote.facts.docker.engine import DATA_FOLDERS
 
 from .builds import Attachments, BuildReader, select_built_services
 from .images.names import IMAGE_NAME, ImageNames, read_pull_policy
-from .local_files import FileScanner, LocalDatabase, SavedFiles, Tree, list_signatures, make_unreadable_error
+from .local_files import (
+    FileScanner,
+    LocalDatabase,
+    SavedFiles,
+    Tree,
+    list_signatures,
+    make_unreadable_error,
+    open_digest_cache,
+)
 from .model import RENAMED, Bundle, Mount, Service, Storage
 from .remote import RemoteProject
 from .selection import add_dependencies, find_named
@@ -114,7 +123,8 @@ class _BundleReader:
             }
         self._notes = list(self._summary.notes)
         self._secrets: set[str] = set()
-        self._scanner, self._names = FileScanner(reading.saved), ImageNames(self._model)
+        self._cache = DigestCache("") if reading.saved else open_digest_cache(self._folder)
+        self._scanner, self._names = FileScanner(reading.saved, self._cache), ImageNames(self._model)
         self._trees: dict[Path, tuple[str, Tree]] = {}
 
     def read_bundle(self) -> Bundle:
@@ -128,6 +138,7 @@ class _BundleReader:
         }
         policies = {name: read_pull_policy(name, body, self._builds) for name, body in built.items()}
         builds = reader.read_builds(policies, self._read_attachments)
+        self._cache.save()
         self._collect_variables()
         variables = self._variables
         used = variables.add_sources(

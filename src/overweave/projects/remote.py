@@ -8,6 +8,7 @@ import re
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field
+from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -15,6 +16,7 @@ from overweave.agent.project.frames import ANSWER, BUSY, DATA, END, FAILED, NEED
 from overweave.core.command import REDACTED
 from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, Refused
 from overweave.core.frozen import frozen
+from overweave.core.parallel import start_in_background
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Activity, CallRecord, Stream, Writer
 from overweave.overlay.session import Session
@@ -27,6 +29,26 @@ MAX_FRAME_BYTES = 64 << 20
 PROGRESS_SECONDS = 2
 _IDLE_PROGRAMS: WeakKeyDictionary[Writer, list[Stream]] = WeakKeyDictionary()
 """They end with their connection. Starting one takes 0.2 s."""
+_STARTING: WeakKeyDictionary[Writer, Callable[[], Stream]] = WeakKeyDictionary()
+
+
+def _start_program(run: Session | StepContext, writer: Writer) -> Stream:
+    stream = start_program_stream(writer, "project", "-", (), seconds=0)
+    run.cancel.add_cancel_callback(partial(_end_program, stream))
+    return stream
+
+
+def _end_program(stream: Stream) -> None:
+    with contextlib.suppress(OSError, EOFError):
+        stream.close()
+
+
+def start_programs(session: Session) -> None:
+    """Start the hosts' programs in the background, for the requests that follow."""
+    for writer in session.hosts.values():
+        if writer not in _IDLE_PROGRAMS:
+            _IDLE_PROGRAMS[writer] = []
+            _STARTING[writer] = start_in_background(partial(_start_program, session, writer))
 
 
 class NoPython(Refused):
@@ -66,11 +88,12 @@ class Request:
         self._project, self._run, self._host = project, run, host
         writers: Mapping[str, Writer] = run.hosts if isinstance(run, Session) else run.writers
         self._idle = _IDLE_PROGRAMS.setdefault(writers[host], [])
+        if starting := _STARTING.pop(writers[host], None):
+            self._idle.append(starting())
         try:
             self._stream = self._idle.pop()
         except IndexError:
-            self._stream = start_program_stream(writers[host], "project", "-", (), seconds=0)
-            run.cancel.add_cancel_callback(self._end_program)
+            self._stream = _start_program(run, writers[host])
         self._is_answered = False
         run.record(CallRecord(host, f"{request} {project.name}", 0, "requested"))
         self._buffer, self._sending = bytearray(), threading.Lock()
@@ -80,11 +103,7 @@ class Request:
         if self._is_answered:
             self._idle.append(self._stream)
         else:
-            self._end_program()
-
-    def _end_program(self) -> None:
-        with contextlib.suppress(OSError, EOFError):
-            self._stream.close()
+            _end_program(self._stream)
 
     def send(self, kind: str, payload: object = b"") -> bool:
         """Send a message. Return False if the program has ended; `receive` then says why."""
@@ -116,6 +135,15 @@ class Request:
         found, data = self.receive()
         self._is_answered = found == ANSWER
         return self._decode(data if found == kind else b"")
+
+    def await_answer(self, supply: Callable[[], object]) -> Any:
+        """Return the request's answer. If the host needs more for it, it gets the value of ``supply``."""
+        kind, data = self.receive()
+        if kind == NEED:
+            self.send_streams([[json.dumps(supply()).encode()]], "signatures")
+            kind, data = self.receive()
+        self._is_answered = kind == ANSWER
+        return self._decode(data if self._is_answered else b"")
 
     def read_chunks(self) -> Iterator[bytes]:
         while (frame := self.receive())[0] == DATA:

@@ -80,7 +80,7 @@ class Shipment:
         return followed
 
     def add_tree(self, top: str, source: str, tree: Tree, scope: str, service: str) -> None:
-        self.files |= {os.path.normpath(f"{top}/{name}"): file for name, file in tree.items()}
+        self.files |= {top if name == "." else f"{top}/{name}": file for name, file in tree.items()}
         self.scopes[top], self.sources[top] = scope, source
         self.users.setdefault(top, []).append(service)
 

@@ -6,21 +6,31 @@ import contextlib
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from overweave.agent.model.placement import make_empty_record
 from overweave.agent.model.releases import collect_image_contents, make_release_tag
 from overweave.agent.model.shipping import DATABASE, READ_ONLY, WRITABLE, WRITE
-from overweave.core.errors import OverweaveError, Refused, raise_refusals
+from overweave.core.errors import (
+    ConnectionProblem,
+    FleetError,
+    Interrupted,
+    OverweaveError,
+    Refused,
+    raise_refusals,
+)
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Host
 from overweave.core.protocols import Activity
 from overweave.core.wording import join_first_items
-from overweave.hosts.deployment import deploy_all_networks
+from overweave.hosts.deployment import are_networks_settled, deploy_all_networks
 from overweave.hosts.membership import plan_remove_dead_host, remove_dead_host
 from overweave.overlay.changes import apply_plan
+from overweave.overlay.deploy import run_preflight
 from overweave.overlay.engines.images import require_step_archives
+from overweave.overlay.gather import begin_gathering, gather_after_election
 from overweave.overlay.interface.lookup import describe_control_plane
 from overweave.overlay.planning.abandoned import RemoveOldCopy
 from overweave.overlay.proof.matrix import Matrix
@@ -45,6 +55,7 @@ from .data.choices import Choices
 from .data.namesakes import find_namesake
 from .data.stranded import Stranded, find_stranded
 from .facts import HostState, States, find_placement, group_by_project, survey_host
+from .images.steps import BuildImages, CopyImage, PullServiceImage, UploadServiceImage
 from .model import RENAMED, Bundle
 from .obstacles import (
     check_gateway_ports,
@@ -58,7 +69,7 @@ from .placement import Wishes
 from .plan import FileChanges, ProjectPlan, ProjectPlanner, Surroundings
 from .proxies import check_planned_proxies, give_fleet_socket, require_fleet_socket
 from .releases.history import Target
-from .remote import NoPython
+from .remote import NoPython, start_programs
 from .shipment import choose_folder
 
 
@@ -79,6 +90,13 @@ class UpPlan:
     is_complete: bool
     unheard_of: Sequence[str]
     lost_hosts: Sequence[Host] = ()
+
+    @property
+    def needs_room(self) -> bool:
+        """Whether hosts get packages, images or data, so that a full disk is worth a warning beforehand."""
+        kinds = BuildImages | CopyImage | PullServiceImage | UploadServiceImage
+        brings_images = any(isinstance(step, kinds) for step in self.plan.steps)
+        return brings_images or not self.is_complete or any(project.moving for project in self.projects)
 
     def plan_shutting_out(self, session: Session) -> Plan:
         """Plan that the other hosts forget the lost ones. Raises `Refused` for one that they still reach."""
@@ -131,6 +149,7 @@ def plan_up(
 ) -> UpPlan:
     """Plan all that follows the networks. Raises `Refused`."""
     session.progress("", Activity("comparing the projects with what the hosts run"))
+    start_programs(session)
     compose = gather_compose(session, builds=any(bundle.builds for bundle in bundles))
     engines = [host for host, found in compose.items() if found.has_docker]
     projects, all_states, unheard_of = [], list[HostState](), list[str]()
@@ -203,14 +222,19 @@ def _find_namesake(
     return find_namesake(bundle, others)
 
 
-def _describe_storage(bundle: Bundle) -> dict[str, object]:
-    """Return what a host needs to tell data from the files that `up` ships."""
+def _describe_storage(bundle: Bundle) -> dict[str, str]:
+    """Return the kind of scope of each place that may have data."""
     kinds = {key: WRITABLE if storage.is_writable else READ_ONLY for key, storage in bundle.storage.items()}
+    mounts = (mount for service in bundle.services.values() for mount in service.mounts.values())
+    return kinds | {mount.key: DATABASE for mount in mounts if mount.scope == DATABASE and mount.key in kinds}
+
+
+def _list_mounted_signatures(bundle: Bundle) -> dict[str, str]:
+    """Return what a host needs to tell data from the files that `up` ships."""
     local = dict.fromkeys((*RENAMED, *RENAMED.values()), "")
     for mount in (mount for service in bundle.services.values() for mount in service.mounts.values()):
-        kinds |= {mount.key: DATABASE} if mount.scope == DATABASE and mount.key in kinds else {}
         local |= {os.path.normpath(f"{mount.key[5:]}/{name}"): f.signature for name, f in mount.tree.items()}
-    return {"data": kinds, "local": local}
+    return local
 
 
 def _gather_states(
@@ -229,7 +253,7 @@ def _gather_states(
         "renders": bool(bundle.unselected),
         "inputs": {name: service.input_arguments for name, service in services.items()},
         "needs": describe_needs(bundle),
-        **_describe_storage(bundle),
+        "data": _describe_storage(bundle),
     }
 
     def inspect_host(host: str) -> HostState:
@@ -240,8 +264,10 @@ def _gather_states(
             if host in engines:
                 placed = {name for name, hosts in wishes.items() if host in hosts}
                 expected = [key for key, storage in bundle.storage.items() if placed & {*storage.services}]
-                fields = bundle.remote.call(session, host, "inspect_project", expected=expected, **arguments)
-                return HostState.decode(fields)
+                with bundle.remote.open(
+                    session, host, "inspect_project", expected=expected, **arguments
+                ) as asked:
+                    return HostState.decode(asked.await_answer(partial(_list_mounted_signatures, bundle)))
         return HostState(make_empty_record() | {"folder": folder})
 
     return session.each(session.fleet.names, inspect_host).all()
@@ -261,6 +287,23 @@ def _compare_files(
     return session.each(planner.shipments, compare_on_host).all()
 
 
+class UpOutcome(NamedTuple):
+    """The projects' plan, all steps, and the networks' proof. With ``is_trusted``, the networks were
+    unchanged and proven, so the machines and the paths between them were not tested."""
+
+    planned: UpPlan
+    plan: Plan
+    proof: Matrix | None
+    is_trusted: bool = False
+
+
+def find_faults_below(session: Session) -> list[Finding]:
+    """Run the tests of machines and paths that a run has left out, and return their errors."""
+    with contextlib.suppress(FleetError, ConnectionProblem):
+        return [found for found in run_preflight(session)[0].findings if found.severity is Severity.ERROR]
+    return []
+
+
 def run_up(
     session: Session,
     bundles: Sequence[Bundle],
@@ -270,13 +313,14 @@ def run_up(
     replace_network: bool,
     describe_stranded: Callable[[Sequence[Stranded]], Iterable[str]],
     undo: Callable[[OverweaveError, UpPlan], None],
-) -> tuple[UpPlan, Plan, Matrix | None]:
-    """Deploy the networks, and start the projects. Return their plan, all steps, and the networks' proof.
+) -> UpOutcome:
+    """Deploy the networks, and start the projects.
 
     ``confirm`` is called with all steps before the first change, and again whenever more has become known.
     No service starts if the proof fails. An error ends with the lines of ``describe_stranded``, and ``undo``
     gets it first.
     """
+    begin_gathering(session)
     planned = make_up_plan()
     shutting_out = planned.plan_shutting_out(session)
 
@@ -284,19 +328,27 @@ def run_up(
         planned.require_fitting_fleet(session.found)
         confirm(planned, Plan(plan.stages + shutting_out.stages + planned.plan.stages))
 
-    deployed = deploy_all_networks(
-        session,
-        tuple(bundle.summary for bundle in bundles),
-        before=confirm_with_networks,
-        replace_network=replace_network,
-        adopts=planned.adopts,
-        shows_all=True,
-    ).whole
-    if deployed.matrix and deployed.matrix.failed:
-        return planned, deployed.plan, deployed.matrix
+    summaries, facts = tuple(bundle.summary for bundle in bundles), gather_after_election(session)
+    networks, proof = Plan(), None
+    is_trusted = not (shutting_out or planned.needs_room) and are_networks_settled(session, summaries)
+    if is_trusted:
+        confirm_with_networks(networks)
+    else:
+        deployed = deploy_all_networks(
+            session,
+            summaries,
+            before=confirm_with_networks,
+            replace_network=replace_network,
+            adopts=planned.adopts,
+            shows_all=True,
+            gathered=facts,
+        ).whole
+        networks, proof = deployed.plan, deployed.matrix
+    if proof and proof.failed:
+        return UpOutcome(planned, networks, proof)
     for host in planned.lost_hosts if shutting_out else ():
         remove_dead_host(session, host.name, host, partial(confirm, planned))
-    if not planned.is_complete or any(isinstance(step, RemoveOldCopy) for step in deployed.plan.steps):
+    if not planned.is_complete or any(isinstance(step, RemoveOldCopy) for step in networks.steps):
         planned = make_up_plan()
     if not planned.is_complete:
         raise Refused(
@@ -311,5 +363,9 @@ def run_up(
     except OverweaveError as e:
         e.also += describe_stranded(planned.list_stranded(done))
         undo(e, planned)
+        if is_trusted and not isinstance(e, Interrupted | ConnectionProblem):
+            e.also += (f"{f.where}: {f.line}".removeprefix(": ") for f in find_faults_below(session))
         raise
-    return planned, Plan(deployed.plan.stages + shutting_out.stages + planned.plan.stages), deployed.matrix
+    return UpOutcome(
+        planned, Plan(networks.stages + shutting_out.stages + planned.plan.stages), proof, is_trusted
+    )

@@ -28,10 +28,20 @@ from overweave.agent.model.shipping import (
     list_writable,
 )
 
-from .origins import THEIRS, WRITTEN, find_origin, has_own_data, is_of_earlier_release, read_signature
+from .origins import (
+    THEIRS,
+    WRITTEN,
+    find_origin,
+    has_own_data,
+    is_of_earlier_release,
+    is_unchanged,
+    read_signature,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
+
+    from overweave.agent.model.file_stamps import DigestCache
 
 
 class File(NamedTuple):
@@ -59,11 +69,13 @@ def enter_parent(scope: str, path: str, *, creates: bool = False) -> Iterator[st
         yield f"/proc/self/fd/{parent}/{name}"
 
 
-def examine_file(scope: str, path: str, entry: list[Any], kind: str) -> tuple[str, str]:
+def examine_file(
+    scope: str, path: str, entry: list[Any], kind: str, digests: DigestCache | None = None
+) -> tuple[str, str]:
     """Return the signature and the origin of what is at a path."""
     try:
         with enter_parent(scope, path) as name:
-            found = read_signature(name)
+            found = read_signature(name, digests)
             if kind == CONTROL and found == entry[0] and is_of_earlier_release(entry):
                 return found, WRITTEN
             return found, find_origin(name, path, found, entry, kind) if found else THEIRS
@@ -80,6 +92,7 @@ def choose_actions(
     writable: Collection[str] = (),
     replaced: Sequence[str] = (),
     deleted: Sequence[str] = (),
+    digests: DigestCache | None = None,
 ) -> dict[str, str]:
     """Return what to do for each path in the scopes that differs from the wanted files.
 
@@ -95,9 +108,13 @@ def choose_actions(
     actions: dict[str, str] = {}
     new_folders: set[str] = set()  # Those that take the place of a file.
     for path in sorted({*files, *manifest}):
-        if not (around := list_scopes(path, scopes)):
+        entry, wanted = manifest.get(path, [""]), files.get(path, [""])[:2]
+        is_settled = (
+            digests and not new_folders and wanted == entry[:2] and is_unchanged(path, entry, digests)
+        )
+        if is_settled or not (around := list_scopes(path, scopes)):
             continue
-        kind, entry, wanted = scopes[around[-1]], manifest.get(path, [""]), files.get(path, [""])[:2]
+        kind = scopes[around[-1]]
         is_named = any(is_within(path, top) for top in (replaced if wanted[0] else deleted))
         if around[-1] in frozen and wanted[0] and not is_named:
             actions[path] = KEEP if wanted[0] != FOLDER and wanted != entry[:2] else ""
@@ -105,7 +122,7 @@ def choose_actions(
         if wanted[0] and list_scopes(path, new_folders):
             actions[path] = WRITE
             continue
-        file = File(kind, wanted, entry[:2], *examine_file(around[0], path, entry, kind))
+        file = File(kind, wanted, entry[:2], *examine_file(around[0], path, entry, kind, digests))
         if not wanted[0]:
             actions[path] = _choose_for_unwanted_file(file, is_named, bool(list_scopes(path, writable)))
         elif not file.found:

@@ -146,10 +146,13 @@ def _list_unused(project: HostProject, needed: Iterable[str]) -> list[str]:
     data."""
     kept, mounted = {*needed, *project.record["pins"].values()}, _list_mounted_paths(project)
     kept.update([path for path in mounted - kept if has_own_data(path, project.manifest)])
+    tops = tuple(f"{top}/" for top in kept)
     return [
         path
         for path, entry in project.manifest.items()
-        if not list_scopes(path, kept) and not (is_of_earlier_release(entry) and list_scopes(path, mounted))
+        if path not in kept
+        and not path.startswith(tops)
+        and not (is_of_earlier_release(entry) and list_scopes(path, mounted))
     ]
 
 
@@ -166,8 +169,10 @@ def compare_files(
     """Return the fields of the tool's `FileChanges`."""
     writable = project.record["writable"]
     unused = _list_unused(project, [*scopes, *writable])
-    removable = _list_unused(project, [*scopes, *writable, *_list_mounted(project)])
-    return choose_actions(project.manifest, files, scopes, writable, **named), len(unused), len(removable)
+    removable = unused and _list_unused(project, [*scopes, *writable, *_list_mounted(project)])
+    actions = choose_actions(project.manifest, files, scopes, writable, digests=project.digests, **named)
+    project.digests.save()
+    return actions, len(unused), len(removable)
 
 
 def copy_files(
@@ -182,7 +187,9 @@ def copy_files(
     project.record["writable"] = writable = sorted({*project.record["writable"], *list_writable(scopes)})
     actions = {
         path: action
-        for path, action in choose_actions(project.manifest, files, scopes, writable, **named).items()
+        for path, action in choose_actions(
+            project.manifest, files, scopes, writable, digests=project.digests, **named
+        ).items()
         if (
             path in only
             if scopes.get(path) == CONTROL

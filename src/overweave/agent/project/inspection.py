@@ -4,15 +4,24 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import functools
 import hashlib
 import json
 import os
 from typing import Any
 
 from overweave.agent.model.needs import Ports
-from overweave.agent.model.placement import DRAIN_FILE, LEFT, ServiceContainer, is_anonymous, locate_mount
+from overweave.agent.model.placement import (
+    DRAIN_FILE,
+    LEFT,
+    ProjectRecord,
+    ServiceContainer,
+    is_anonymous,
+    locate_mount,
+)
 from overweave.agent.model.shipping import WRITABLE
 
+from .frames import NEED, read_chunks, send_frame
 from .images import inspect_image
 from .places import ANONYMOUS_NAME, inspect_data, list_data_keys, observe_data
 from .ports import describe_holder, find_port_holders, is_listening, list_missing_addresses
@@ -37,6 +46,23 @@ def _describe_containers(project: HostProject, entries: list[Any]) -> list[Servi
     ]
 
 
+class _UserFiles:
+    """The signatures of the user's mounted files, by their paths here. There may be many, and most hosts need
+    none, so the tool sends them on demand."""
+
+    def __init__(self, record: ProjectRecord) -> None:
+        self._record = record
+
+    @functools.cached_property
+    def _signatures(self) -> dict[str, str]:
+        send_frame(NEED)
+        local = json.loads(b"".join(read_chunks()))
+        return {locate_mount(self._record, path): signature for path, signature in local.items()}
+
+    def __call__(self, path: str) -> str | None:
+        return self._signatures.get(path)
+
+
 def inspect_project(
     project: HostProject,
     folder: str,
@@ -45,7 +71,6 @@ def inspect_project(
     data: dict[str, str],
     expected: list[str],
     images: list[str],
-    local: dict[str, str],
     inputs: dict[str, Any],
     needs: dict[str, Any],
     renders: bool,
@@ -56,7 +81,6 @@ def inspect_project(
     - ``borrowers``: the services that also have the mounts of another, by `volumes_from`.
     - ``data``: the kind of scope for each key in the user's files.
     - ``expected``: the keys whose services the user places here.
-    - ``local``: the signatures of the user's mounted files, by their paths in the project.
     - ``inputs``: by service, the arguments of `digest_inputs`; ``needs`` has those of `_inspect_needs`.
     - ``renders``: the run leaves some services as they are, and needs their present definitions.
     """
@@ -77,7 +101,7 @@ def inspect_project(
                 continue
             if not _adopt_mount(project, key, mount):
                 conflicts.append((service, mount.get("Name") or mount["Source"], mount["Destination"]))
-    signatures = {locate_mount(record, path): signature for path, signature in local.items()}
+    signatures = _UserFiles(record)
     states = {
         key: inspect_data(
             project,

@@ -19,17 +19,19 @@ from overweave.agent.model.shipping import DATA_SUFFIXES, DATABASE, FOLDER, LINK
 from .frames import CHUNK_BYTES
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
+
+    from overweave.agent.model.file_stamps import DigestCache
 
 WRITTEN, CODE, THEIRS = "written", "code", "theirs"
 """The origins of a file. CODE has not changed since it was equal to the user's file, and looks like no data.
 That proves nothing, so it may be updated only if it is kept."""
 
 
-def read_signature(path: str) -> str:
-    """Return what is at a path; "" for nothing."""
+def read_signature(path: str, digests: DigestCache | None = None) -> str:
+    """Return what is at a path; "" for nothing. A file is always read, and noted in ``digests``."""
     try:
-        mode = os.lstat(path).st_mode
+        mode = (info := os.lstat(path)).st_mode
     except FileNotFoundError:
         return ""
     if stat.S_ISDIR(mode):
@@ -42,7 +44,20 @@ def read_signature(path: str) -> str:
     with open(os.open(path, os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
         while chunk := file.read(CHUNK_BYTES):
             digest.update(chunk)
+    if digests:
+        digests.note(info, digest.hexdigest())
     return digest.hexdigest()
+
+
+def is_unchanged(path: str, entry: list[Any], digests: DigestCache) -> bool:
+    """Return whether a regular file has the content that the manifest records, if its times prove that.
+
+    False decides nothing: the caller then examines the file.
+    """
+    try:
+        return bool(entry[0] and digests.recall(os.lstat(path)) == entry[0])
+    except OSError:
+        return False
 
 
 def find_origin(name: str, path: str, found: str, entry: list[Any], kind: str) -> str:
@@ -79,18 +94,26 @@ def has_files(top: str) -> bool:
 
 
 def has_own_data(
-    top: str, manifest: Mapping[str, Any], kind: str = WRITABLE, local: Mapping[str, str] | None = None
+    top: str,
+    manifest: Mapping[str, Any],
+    kind: str = WRITABLE,
+    local: Callable[[str], str | None] | None = None,
+    digests: DigestCache | None = None,
 ) -> bool:
     """Return whether a path holds a file that `up` would not give another host.
 
-    ``local`` has the signatures of the user's files by their paths here, if they are known.
+    ``local`` returns the signature of the user's file for a path here, if they are known.
     """
-    for path in filter(os.path.isfile, walk_paths(top)):
-        entry, wanted = manifest.get(path), (local or {}).get(path)
+    for path in walk_paths(top):
+        entry = manifest.get(path)
+        known = entry[0] if entry and digests and is_unchanged(path, entry, digests) else ""
+        if (known and kind not in (WRITABLE, DATABASE)) or not os.path.isfile(path):
+            continue
+        wanted = local(path) if local else None
         is_left_over = local is not None and wanted is None and kind in (WRITABLE, DATABASE)
         if is_left_over or not (entry or wanted):
             return True
-        found = read_signature(path)
+        found = known or read_signature(path)
         if not entry or found != entry[0]:
             entry = [wanted, 0, 0]
         if find_origin(path, path, found, entry, kind) == THEIRS:

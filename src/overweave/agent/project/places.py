@@ -27,7 +27,7 @@ from .project import HostProject
 from .state import get_label, get_name, list_entries
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterable, Mapping
+    from collections.abc import Callable, Container, Iterable
 
 ANONYMOUS_NAME = re.compile("[0-9a-f]{64}")
 NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph")
@@ -193,14 +193,16 @@ def _find_loss(project: HostProject, key: str, place: Place, *, is_running: bool
 
 
 def _holds_data(
-    project: HostProject, key: str, place: Place, kind: str, local: Mapping[str, str] | None
+    project: HostProject, key: str, place: Place, kind: str, local: Callable[[str], str | None] | None
 ) -> bool:
     if not place.path:
         return bool(place.obstacle)
     if is_shared(key, place):
         return True
     if key.startswith("path:") and not is_host_path(key):
-        return has_own_data(locate_mount(project.record, key[5:]), project.manifest, kind, local)
+        return has_own_data(
+            locate_mount(project.record, key[5:]), project.manifest, kind, local, project.digests
+        )
     return has_files(place.path)
 
 
@@ -235,7 +237,7 @@ def inspect_data(
     project: HostProject,
     key: str,
     kind: str = WRITABLE,
-    local: Mapping[str, str] | None = None,
+    local: Callable[[str], str | None] | None = None,
     *,
     checks_seal: bool = True,
 ) -> dict[str, object]:

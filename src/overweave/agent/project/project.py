@@ -14,6 +14,7 @@ import subprocess
 import time
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.file_stamps import DigestCache
 from overweave.agent.model.placement import ROOT, STATE_FOLDER, is_within, make_empty_record
 from overweave.agent.runtime.engine import SOCKET, EngineClient
 
@@ -47,6 +48,11 @@ class HostProject:
         self.manifest: dict[str, list[Any]] = {}
         with contextlib.suppress(FileNotFoundError), open(f"{STATE_FOLDER}/{name}.files", "rb") as file:
             self.manifest = json.load(file)
+
+    @functools.cached_property
+    def digests(self) -> DigestCache:
+        """Those of the shipped files."""
+        return DigestCache(f"{STATE_FOLDER}/{self.name}.digests" if self.manifest else "")
 
     def save_record(self) -> None:
         write_durably(f"{STATE_FOLDER}/{self.name}.json", self.record)

@@ -172,6 +172,8 @@ def remove_secrets(project: HostProject) -> None:
 
 def _remove_files(project: HostProject) -> None:
     remove_releases(project)
+    with contextlib.suppress(FileNotFoundError):
+        os.unlink(f"{STATE_FOLDER}/{project.name}.digests")
     delete_unused_files(project, [], in_writable_mounts=True)
     data = project.record["data"]
     project.record["data"] = kept = {key: data[key] for key in data if inspect_data(project, key)["has_data"]}

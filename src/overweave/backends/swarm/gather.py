@@ -42,7 +42,8 @@ def ask_managers(session: Session, names: Iterable[str]) -> SwarmFacts | None:
     for name in names:
         with contextlib.suppress(EngineError):
             engine = session.hosts[name].engine
-            return replace(swarm.gather_nodes(engine), contents=swarm_contents.gather_contents(engine))
+            with engine.read_ahead("nodes", "cluster", "services", "secrets", "configs", "volumes", "joined"):
+                return replace(swarm.gather_nodes(engine), contents=swarm_contents.gather_contents(engine))
     return None
 
 

@@ -31,7 +31,12 @@ from overweave.cli.execution.session import (
     prompt_yes_no,
 )
 from overweave.cli.report import data, findings_text, plan_text, text
-from overweave.cli.report.projects import placements_to_json, render_placements, summarize_placements
+from overweave.cli.report.projects import (
+    placements_to_json,
+    render_outcomes,
+    render_placements,
+    summarize_placements,
+)
 from overweave.cli.report.serialise import build_json_report
 from overweave.cli.report.truncation import MAX_REMINDER_LENGTH, summarize_containers
 from overweave.cli.shell.habits import ALL_SERVICES
@@ -41,6 +46,7 @@ from overweave.core.files import write_atomically
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
 from overweave.core.protocols import Activity
+from overweave.core.wording import format_count
 from overweave.inventory.compose.read import read_project_name, require_distinct_projects
 from overweave.projects.hosts.skipping import list_absent_services
 from overweave.projects.model import Bundle
@@ -183,9 +189,10 @@ def up(
         from overweave.hosts.deployment import preview_further_networks
         from overweave.overlay import deploy
         from overweave.overlay.check.run import check_projects
-        from overweave.projects.check import check_placements
+        from overweave.overlay.probing.check_agents import CheckAgents
+        from overweave.projects.check import check_placements, confirm_outcomes
         from overweave.projects.releases.rollback import undo_releases
-        from overweave.projects.up import plan_up, run_up
+        from overweave.projects.up import find_faults_below, plan_up, run_up
 
         session, summaries = run.session, run.note_projects(tuple(bundle.summary for bundle in bundles))
         names = [bundle.name for bundle in bundles]
@@ -226,7 +233,9 @@ def up(
                 ),
             )
             return
-        planned, plan, proof = run_up(
+        agents = CheckAgents(session)
+        agents.start_early()
+        planned, plan, proof, is_trusted = run_up(
             session,
             bundles,
             make_plan,
@@ -250,9 +259,17 @@ def up(
         warnings = planned.list_warnings(session.found)
         ignored = {(bundle.name, name) for bundle in bundles for name in bundle.unselected}
         verdict = check_projects(
-            session, updated, lambda: [*check_placements(session, updated, ignored), *warnings]
+            session,
+            updated,
+            lambda: [*check_placements(session, updated, ignored), *warnings],
+            # A deployment may have installed Python since they started.
+            agents if is_trusted else None,
         )
-        run.show(check_text.render_verdict(verdict), report(check=check_data.verdict_to_json(verdict)))
+        if is_trusted and verdict.failures:
+            verdict = replace(verdict, findings=(*find_faults_below(session), *verdict.findings))
+        outcomes = {project.name: confirm_outcomes(session, project) for project in planned.projects}
+        shown = Group(check_text.render_verdict(verdict), *render_outcomes(outcomes))
+        run.show(shown, report(outcomes=outcomes, check=check_data.verdict_to_json(verdict)))
     if not fleet.read_inventory(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config).fleet:
         pinned = [replace(source, project=name) for source, name in zip(sources, names, strict=True)]
         _offer_inventory(c, run, pinned, save=save_inventory)
@@ -352,7 +369,8 @@ def _confirm_once(run: TaskRun) -> Callable[[UpPlan, Plan], None]:
             (name, step.host) for step in new.steps if isinstance(step, ServiceStep) for name in step.restarts
         ]:
             names = summarize_containers(stopped, MAX_REMINDER_LENGTH)
-            confirm(f"These may restart or stop: {names}.", yes=run.options.yes)
+            question = f"Let {format_count(len(stopped), 'running container')} restart or stop?"
+            confirm(f"These may restart or stop: {names}.", yes=run.options.yes, question=question)
 
     return confirm_new_steps
 
@@ -366,12 +384,12 @@ def _offer_inventory(c: FleetContext, run: TaskRun, sources: Sequence[ComposeSou
     if not save and (run.options.yes or not sys.stdin.isatty()):
         run.progress("", f"next: --save-inventory writes {benefit}")
     elif save or prompt_yes_no(f"Write {benefit}?"):
-        from overweave.cli.report.new_inventory import format_new_inventory, format_projects
+        from overweave.cli.report.new_inventory import format_projects, format_short_inventory
 
         try:
             write_atomically(
                 path,
-                format_new_inventory(add_given_key(c, session.wanted), session.fleet, session.found)
+                format_short_inventory(add_given_key(c, session.wanted), session.fleet, session.found)
                 + format_projects(sources, path.parent),
             )
         except OSError as e:

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
+from itertools import groupby
 from pathlib import Path
 
 from invoke.exceptions import Exit
@@ -24,6 +25,7 @@ from overweave.core.protocols import STEP_DONE, CallRecord, Progress
 
 OUTPUT_LIMIT = 64 << 10
 """The maximum number of characters logged of a command, and of its output."""
+MAX_REPEATED_LINES = 10
 SIZE_LIMIT = 64 << 20
 """A log of more bytes loses its middle."""
 LOG_NAME_PATTERN = re.compile(
@@ -84,6 +86,7 @@ class RunLog:
         self._lock = threading.RLock()
         self._started = time.monotonic()
         self._file: int | None = None
+        self._logged_lines: set[str] = set()
         self.path: Path | None = None
         try:
             self._open()
@@ -96,10 +99,26 @@ class RunLog:
         seconds = f", {record.seconds:.3f} s" if record.seconds else ""
         output = _truncate_output(record.output.rstrip("\n"))
         self._write_entry(
-            record.host, f"{_truncate_output(record.what)}\n  = {record.outcome}{seconds}", output
+            record.host,
+            f"{self._shorten_command(_truncate_output(record.what))}\n  = {record.outcome}{seconds}",
+            output,
         )
         if self._may_change and record.outcome == STEP_DONE:
             self._rename_to_kind(LogKind.CHANGED)
+
+    def _shorten_command(self, command: str) -> str:
+        """Return a command without the long runs of lines that this log already has: most hosts get the same
+        scripts, many times."""
+        first, *lines = command.split("\n")
+        kept = [first]
+        with self._lock:
+            for is_known, group in groupby(lines, self._logged_lines.__contains__):
+                run = list(group)
+                kept += (
+                    [f"… {len(run)} lines as above"] if is_known and len(run) > MAX_REPEATED_LINES else run
+                )
+            self._logged_lines.update(lines)
+        return "\n".join(kept)
 
     def note(self, host: str, text: str) -> None:
         """Write a comment line, such as a progress message, to the log."""

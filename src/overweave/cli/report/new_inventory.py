@@ -7,6 +7,7 @@ have on these hosts. If they were set, the inventory would keep them even when t
 from __future__ import annotations
 
 import json
+import math
 import os
 import re
 import textwrap
@@ -14,6 +15,8 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import fields, replace
 from ipaddress import IPv4Network
 from pathlib import Path
+
+import yaml
 
 from overweave.backends.choice import FleetBackendSupport, HostBackendSupport, assess_backend_support
 from overweave.core.compose import ComposeSource
@@ -41,10 +44,10 @@ COMMENT_COLUMN = 30
 LINE_WIDTH = 110
 HEADER = """\
 # An Overweave inventory, made by `overweave init` from facts about its hosts. Lines that are commented out
-# show
-# the defaults on these hosts. `overweave inventory-example` shows all keys.
+# show the defaults on these hosts. `overweave inventory-example` shows all keys.
 # Use it with `overweave deploy-overlay --inventory FILE`, or set OVERWEAVE_INVENTORY.
 """
+SHORT_HEADER = "# Saved by `overweave up`. `overweave inventory-example` shows all keys.\n"
 PLAIN_SCALAR = re.compile(
     r"\d+(\.\d+){3}|"
     r"[A-Za-z][A-Za-z0-9_.-]*|/[A-Za-z0-9_./-]*|[a-z0-9][\w.-]*(/[\w.-]+)+(:[\w.-]+)?|[a-z]+:[\w.-]+"
@@ -60,6 +63,12 @@ def format_new_inventory(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> s
     hosts. ``resolved`` is the same fleet with its backend, store servers and swarm managers chosen.
     """
     return HEADER + "\n".join(_format_inventory_lines(wanted, resolved, facts)) + "\n"
+
+
+def format_short_inventory(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> str:
+    """Return the inventory that `overweave up` saves: the settings of `format_new_inventory` alone."""
+    settings = yaml.safe_load(format_new_inventory(wanted, resolved, facts))
+    return SHORT_HEADER + yaml.safe_dump(settings, sort_keys=False, allow_unicode=True, width=math.inf)
 
 
 def _format_inventory_lines(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> Iterator[str]:

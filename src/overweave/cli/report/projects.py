@@ -13,18 +13,18 @@ from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line, to_safe_text
 from overweave.core.wording import format_count, join_first_items
-from overweave.projects.changes import FILE_STATES
+from overweave.projects.changes import FILE_STATES, UNCHANGED, Outcomes
 from overweave.projects.facts import States, find_differing_replicas, find_placement
 from overweave.projects.strategy import find_obstacle
 
 from .serialise import JsonObject
-from .terminal import create_plain_table, summarize
+from .terminal import HangingLine, create_plain_table, summarize
 from .truncation import MAX_HOSTS_LENGTH, summarize_hosts
 
 if TYPE_CHECKING:
     from overweave.projects.plan import ProjectPlan
 
-MAX_PLACEMENT_LINES, MAX_NOTE_LENGTH = 6, 600
+MAX_PLACEMENT_LINES, MAX_NOTE_LENGTH, MAX_SERVICE_NAMES = 6, 600, 12
 STYLE_CODES = re.compile(r"\x1b\[[0-9;]*[mK]")
 
 
@@ -114,7 +114,7 @@ def render_placements(projects: Sequence[ProjectPlan]) -> Iterator[RenderableTyp
 def summarize_placements(projects: Sequence[ProjectPlan]) -> RenderableType:
     """Render where the services run. A terminal gets a line for each host of a single project, or for each
     of several projects."""
-    lines = []
+    lines: list[RenderableType] = []
     for project in projects:
         by_hosts = group_by_key(
             (hosts, _count_replicas(project, name)) for name, hosts in project.hosts.items()
@@ -137,8 +137,8 @@ def _count_replicas(project: ProjectPlan, name: str) -> str:
     return name if count == 1 else f"{name} ({count}{' each' if has_several_hosts else ''})"
 
 
-def _render_notes(project: ProjectPlan) -> list[Text]:
-    lines = [
+def _render_notes(project: ProjectPlan) -> list[RenderableType]:
+    lines: list[RenderableType] = [
         Text(f"warning: {to_safe_line(note, MAX_NOTE_LENGTH)}", style="yellow") for note in project.notes
     ]
     if VERBOSITY.get() is Verbosity.VERBOSE:
@@ -153,11 +153,23 @@ def _render_notes(project: ProjectPlan) -> list[Text]:
         lines.append(
             Text(to_safe_text(f"variables that change in {project.name}: {', '.join(project.variables)}"))
         )
+    if project.changes and any(state.containers for state in project.states.values()):
+        lines += render_outcomes({project.name: project.outcomes}, "to be ")
     lines += _render_strategies(project)
     if moved := project.images.moved_tags:
         tags = (f"{image} on {summarize_hosts(hosts, MAX_HOSTS_LENGTH)}" for image, hosts in moved.items())
         lines.append(Text(to_safe_text(f"tags that may move: {'; '.join(tags)}")))
     return lines
+
+
+def render_outcomes(outcomes: Mapping[str, Outcomes], tense: str = "") -> Iterator[RenderableType]:
+    """Yield a line for each project, with its services by what a run has done to them, or else is to do."""
+    for project, names_by_outcome in outcomes.items():
+        parts = (
+            f"{tense if outcome != UNCHANGED else ''}{outcome}: {join_first_items(names, MAX_SERVICE_NAMES)}"
+            for outcome, names in names_by_outcome.items()
+        )
+        yield HangingLine(Text(to_safe_text(f"{project}: {'; '.join(parts)}")), 2)
 
 
 def _render_strategies(project: ProjectPlan) -> Iterator[Text]:

@@ -13,6 +13,7 @@ from itertools import product
 from overweave.core.declared_networks import BRIDGE, OVERLAY
 from overweave.core.errors import Refused
 from overweave.core.ip import parse_ipv4_subnets
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.planning import gateway_bridge
 from overweave.overlay.preflight.subnet_overlaps import find_swarm_pool_overlaps
 from overweave.overlay.underlay.free_subnets import (
@@ -94,5 +95,7 @@ def _choose_subnets(steps: list[CreateNetwork], facts: FleetFacts) -> Mapping[tu
 
 def _is_overlay_pool_taken(facts: FleetFacts) -> bool:
     """Return whether an overlay's default subnet may overlap addresses that a host reaches."""
+    if facts.swarm is None and backend_of(facts.fleet).reserved_subnets(facts):
+        return False  # The swarm that is yet to be made gets a free pool.
     has_custom_pools = facts.swarm is not None and facts.swarm.cluster.pools not in ((), (str(ENGINES_POOL),))
     return bool(find_swarm_pool_overlaps(facts)) if has_custom_pools else is_default_pool_taken(facts)

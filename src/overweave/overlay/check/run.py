@@ -95,12 +95,17 @@ def run_check(session: Session, known: Sequence[Finding] = ()) -> CheckVerdict:
 
 
 def check_projects(
-    session: Session, names: Sequence[str], find_more: Callable[[], list[Finding]]
+    session: Session,
+    names: Sequence[str],
+    find_more: Callable[[], list[Finding]],
+    agents: CheckAgents | None = None,
 ) -> CheckVerdict:
     """Probe from the containers of these Compose projects, and add the findings of ``find_more``. It follows
     a deployment, which has gathered the facts and proven the networks."""
     started, more = session.clock.monotonic(), start_in_background(find_more)
-    probed, failed, notes = probe_and_explain(session, session.found, f"{PROJECT_LABEL}={','.join(names)}")
+    probed, failed, notes = probe_and_explain(
+        session, session.found, f"{PROJECT_LABEL}={','.join(names)}", agents
+    )
     findings, accepted = apply_accept_rules(
         session.fleet.check.accept, sorted((*more(), *notes), key=rank_finding), probed.results
     )
@@ -116,13 +121,13 @@ def check_projects(
 
 
 def probe_and_explain(
-    session: Session, facts: FleetFacts, label: str = ""
+    session: Session, facts: FleetFacts, label: str = "", early: CheckAgents | None = None
 ) -> tuple[ProbeOutcome, list[Failure], list[Finding]]:
     """Probe from all containers, or those with a label. Return the results, the grouped failures, and
     findings about what was not covered."""
     session.progress("", Activity("probing peers, names, egress and published ports from each container"))
     closed = ClosedPorts(session, facts)
-    with closing(CheckAgents(session)) as agents:
+    with closing(early or CheckAgents(session)) as agents:
         probed = run_probes(session, agents, facts, label=label, intended=closed.is_intended)
         probed = replace(probed, results=mark_diverted_ports(session, agents, facts, probed.results))
         unreachable_ids = {r.target_id for r in probed.results if r.check == LOCAL_PORT and r.problem}

@@ -27,7 +27,7 @@ from overweave.agent.model.records import (
 from overweave.core.findings import Finding, Outage, Severity, error, note
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
-from overweave.core.model import ROUTED_SERVICE
+from overweave.core.model import ANCHOR_PREFIX, ROUTED_SERVICE
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
 from overweave.overlay.layers import find_outage_cause
@@ -105,10 +105,11 @@ class CheckVerdict:
         """One line that says "healthy" or "NOT healthy", with counts of what passed or failed."""
         if self.healthy:
             passed = sum(count for (_, state), count in self.counts.items() if state == PASSED)
-            scope = (
-                f"{format_count(self.probed.containers, 'container')} on "
-                f"{format_count(len(self.hosts), 'host')}"
-            )
+            probed = {(endpoint.host, endpoint.container) for endpoint in self.probed.endpoints}
+            anchors = sum(name.startswith(ANCHOR_PREFIX) for _, name in probed)
+            counts = ((len(probed) - anchors, "container"), (anchors, "anchor"))
+            sources = " and ".join(format_count(*count) for count in counts if count[0]) or "0 containers"
+            scope = f"{sources} on {format_count(len(self.hosts), 'host')}"
             accepted = sum(len(acceptance.findings) + len(acceptance.results) for acceptance in self.accepted)
             return f"healthy: {passed} probes of {scope} passed" + (
                 f", {accepted} accepted" if accepted else ""

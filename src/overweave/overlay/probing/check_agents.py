@@ -5,9 +5,11 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, TypeVar
 
 from overweave.agent.model.records import encode_json_word, load_json_text
+from overweave.core.parallel import start_in_background
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Reader
 from overweave.overlay.session import Session
@@ -81,6 +83,24 @@ class CheckAgents:
         self.lost: dict[str, str] = {}
         self._session, self._hosts = session, dict(session.hosts)
         self._agents: dict[str, AgentClient] = {}
+        self._starting: dict[str, Callable[[], AgentClient]] = {}
+        self._started = 0.0
+
+    def start_early(self) -> None:
+        """Start the agents in the background, so that they are ready for the first request."""
+        self._started = self._session.clock.monotonic()
+        self._starting = {
+            name: start_in_background(partial(AgentClient, self._session, host, "check"))
+            for name, host in self._hosts.items()
+        }
+
+    def _start_agent(self, host: str) -> AgentClient:
+        """Return a host's early agent, or a new one if that has used up much of its lifetime."""
+        if starting := self._starting.pop(host, None):
+            if self._session.clock.monotonic() - self._started < LIFE_SECONDS / 2:
+                return starting()
+            starting().close()
+        return AgentClient(self._session, self._hosts[host], "check")
 
     def ask(
         self, name: str, arguments: Mapping[str, Sequence[object]], read: Callable[[Any], T]
@@ -94,7 +114,7 @@ class CheckAgents:
             """Send the request to one host's agent, starting it if needed, and store the answer or why there
             is none."""
             if host not in self._agents:
-                self._agents[host] = AgentClient(self._session, self._hosts[host], "check")
+                self._agents[host] = self._start_agent(host)
             try:
                 answers[host] = read(self._agents[host].ask(name, *arguments[host]))
             except (ValueError, TypeError) as e:

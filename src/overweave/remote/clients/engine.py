@@ -7,6 +7,7 @@ import json
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
+from urllib.parse import quote
 
 from overweave.core.command import Secret
 from overweave.core.errors import EngineError, EngineSilent
@@ -27,6 +28,21 @@ if TYPE_CHECKING:
 
 FIRST_TO_WAIT_FOR_REMOVAL = FIRST_TO_ASK_REGISTRIES = "1.30"
 """The version of the API in 17.06."""
+_ATTACHMENTS = {"runtime": ["attachment"], "desired-state": ["running"]}
+PATHS = {
+    "info": "/info",
+    "containers": "/containers/json?all=1",
+    "images": "/images/json",
+    "volumes": "/volumes",
+    "networks": "/networks",
+    "nodes": "/nodes",
+    "cluster": "/swarm",
+    "services": "/services",
+    "secrets": "/secrets",
+    "configs": "/configs",
+    "joined": f"/tasks?filters={quote(json.dumps(_ATTACHMENTS))}",
+}
+"""The path of each method that `EngineApi.read_ahead` takes."""
 
 
 class EngineApi:
@@ -39,6 +55,18 @@ class EngineApi:
         self._record = record
         self._client: DockerStreamClient | None = None
         self._lock = threading.Lock()
+        self._own = threading.local()
+
+    @contextlib.contextmanager
+    def read_ahead(self, *methods: str) -> Iterator[None]:
+        """Send the requests of these methods together, if the block calls them in this order."""
+        from .pipeline import Pipeline
+
+        with contextlib.closing(Pipeline(PATHS[method] for method in methods)) as self._own.pipeline:
+            yield
+
+    def _read(self, client: DockerStreamClient, method: str) -> Json:
+        return client.get_json(PATHS[method], getattr(self._own, "pipeline", None))
 
     @contextlib.contextmanager
     def _api_call(self, doing: str, *, fine: tuple[int, ...] = ()) -> Iterator[DockerStreamClient]:
@@ -67,11 +95,11 @@ class EngineApi:
     def info(self) -> Json:
         """Return the engine's system information, as `docker info` does."""
         with self._api_call("reading the engine's state") as client:
-            return client.info()
+            return self._read(client, "info")
 
     def networks(self) -> list[Json]:
         with self._api_call("listing networks") as client:
-            return list(client.networks())
+            return list(self._read(client, "networks"))
 
     def network(self, name: str, *, verbose: bool = False) -> Json:
         """Inspect a network. ``verbose`` adds its services and tasks on all swarm nodes."""
@@ -89,7 +117,7 @@ class EngineApi:
     def containers(self) -> list[Json]:
         """List all containers, including stopped ones."""
         with self._api_call("listing containers") as client:
-            return list(client.containers(all=True))
+            return list(self._read(client, "containers"))
 
     def container(self, name: str) -> Json:
         """Inspect a container by its name or ID."""
@@ -98,7 +126,7 @@ class EngineApi:
 
     def images(self) -> list[Json]:
         with self._api_call("listing images") as client:
-            return list(client.images())
+            return list(self._read(client, "images"))
 
     def find_in_registry(self, image: str) -> frozenset[str]:
         """Return the architectures for which the image's registry has it; none if that is unknown."""
@@ -120,7 +148,7 @@ class EngineApi:
 
     def volumes(self) -> list[Json]:
         with self._api_call("listing volumes") as client:
-            return list(client.volumes()["Volumes"] or [])
+            return list(self._read(client, "volumes")["Volumes"] or [])
 
     def hang_up(self) -> None:
         """Close all connections to the engine. The next call opens a new one."""
@@ -237,16 +265,16 @@ class EngineApi:
     def nodes(self) -> list[Json]:
         """List the swarm's nodes."""
         with self._api_call("listing the swarm's nodes") as client:
-            return list(client.nodes())
+            return list(self._read(client, "nodes"))
 
     def cluster(self) -> Json:
         """Inspect the swarm, and return the result without the join tokens."""
         with self._api_call("inspecting the swarm") as client:
-            return {key: value for key, value in client.inspect_swarm().items() if key != "JoinTokens"}
+            return {key: value for key, value in self._read(client, "cluster").items() if key != "JoinTokens"}
 
     def services(self) -> list[Json]:
         with self._api_call("listing services") as client:
-            return list(client.services())
+            return list(self._read(client, "services"))
 
     def service(self, id_: str) -> Json:
         """Inspect a swarm service."""
@@ -263,20 +291,20 @@ class EngineApi:
 
     def secrets(self) -> list[Json]:
         with self._api_call("listing secrets") as client:
-            return list(client.get_json("/secrets"))
+            return list(self._read(client, "secrets"))
 
     def configs(self) -> list[Json]:
         """List the swarm's config objects."""
         # 404: engines before 17.06 have none.
         with self._api_call("listing configs", fine=(404,)) as client:
-            return list(client.get_json("/configs"))
+            return list(self._read(client, "configs"))
         return []
 
     def joined(self) -> list[Json]:
         """List the swarm's attachment tasks, which stand for plain containers on its networks."""
         try:
             with self._api_call("listing containers on the swarm's networks") as client:
-                return list(client.tasks(filters={"runtime": "attachment", "desired-state": "running"}))
+                return list(self._read(client, "joined"))
         except EngineError as e:
             # Engines before 17.06 don't know this filter.
             if "nvalid filter" not in e.message:

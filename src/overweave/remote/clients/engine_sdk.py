@@ -21,6 +21,7 @@ from overweave.remote.facts.base.parsing import PARSE_ERRORS, describe_parse_err
 
 from .calls import OpenStream
 from .http import PLACEHOLDER_HOST, EndlessAnswer, StreamAdapter, StreamSession
+from .pipeline import Pipeline
 
 CALL_TIMEOUT_SECONDS = 120
 """How long one call may stay silent, as when an image is pulled, loaded or unpacked on a slow disk."""
@@ -62,8 +63,13 @@ class DockerStreamClient(StreamSession, docker.APIClient):  # type: ignore[misc]
         """Close all connections to the engine. The next call opens a new one."""
         self._adapter.hang_up()
 
-    def get_json(self, path: str) -> Json:
-        return self._result(self._get(self._url(path)), json=True)
+    def get_json(self, path: str, pipeline: Pipeline | None = None) -> Json:
+        """Return the answer to a GET request, from the ``pipeline`` if it is the next one there."""
+        if pipeline and pipeline.is_next(path):
+            response = pipeline.read_next(self._adapter, f"/v{self.api_version}", READ_SECONDS)
+        else:
+            response = self._get(self._url(path))
+        return self._result(response, json=True)
 
     def find_in_registry(self, image: str) -> Json:
         """Let the engine look up an image in its registry, with the operator's login, as for a pull."""

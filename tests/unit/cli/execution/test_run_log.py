@@ -50,6 +50,13 @@ def read_log_body(log):
     ]
 
 
+def test_script_that_several_hosts_get_is_logged_once(place):
+    log, script = open_log(), "".join(f"\nline {number}" for number in range(20))
+    for host in ("a", "b"):
+        log(CallRecord(host, f"$ sh{script}\nfor {host}", 0, "done"))
+    assert read_log_body(log)[23:] == ["b  $ sh", "… 20 lines as above", "for b", "  = done"]
+
+
 def test_log_folder_and_file_are_owner_only(place):
     umask = os.umask(0)
     try:

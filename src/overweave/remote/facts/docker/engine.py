@@ -270,18 +270,20 @@ def add_dockerd_facts(engine: Engine, dockerd: Dockerd) -> Engine:
 def fetch_engine_facts(engine: EngineReader) -> Engine:
     """Fetch an engine's state, containers, images, volumes and networks from its API. `add_dockerd_facts`
     completes the result."""
-    try:
-        info = engine.info()
-    except EngineError as e:
-        return Engine(running=False, reason=e.message, hangs=isinstance(e, EngineSilent))
-    containers, images = engine.containers(), parse_images(engine.images())
+    with engine.read_ahead("info", "containers", "images", "volumes", "networks"):
+        try:
+            info = engine.info()
+        except EngineError as e:
+            return Engine(running=False, reason=e.message, hangs=isinstance(e, EngineSilent))
+        containers, images = engine.containers(), parse_images(engine.images())
+        volumes, networks = engine.volumes(), engine.networks()
     return Engine(
         running=True,
         version=get_text_at(info, "ServerVersion"),
         containers=tuple(_parse_container(c, engine, images) for c in containers),
         images=frozenset(images),
-        volumes=frozenset(require_text(volume["Name"]) for volume in engine.volumes()),
-        networks=tuple(parse_network(n) for n in engine.networks()),
+        volumes=frozenset(require_text(volume["Name"]) for volume in volumes),
+        networks=tuple(parse_network(n) for n in networks),
         id=str(info.get("ID") or ""),
         storage=str(info.get("Driver") or ""),
         on_loop=any("loop file" in str(line) for line in info.get("DriverStatus") or ()),

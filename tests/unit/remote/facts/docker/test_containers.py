@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import json
 from pathlib import Path
@@ -32,6 +33,9 @@ class CannedEngine:
 
     def container(self, name):
         return self._container[name]
+
+    def read_ahead(self, *methods):
+        return contextlib.nullcontext()
 
     def info(self):
         return self._info
