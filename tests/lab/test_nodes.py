@@ -73,7 +73,8 @@ def test_existing_swarm_is_adopted_and_its_misconfigurations_are_reported(begun)
     begun.do("host2", f"echo '{LIVE_RESTORE_OFF}' > {DAEMON_JSON}; systemctl reload docker")
     begun.do("host1", "docker network create --driver overlay --ingress ingress")
     wait_for(lambda: "ingress" in begun.do("host1", "docker network ls"), 20, "the network")
-    assert "nothing found" in begun.fab("doctor").ok().out
+    left = begun.fab("doctor").ok().out
+    assert "1 warning\nWARNING all hosts: the swarm has 3 nodes, and a single manager" in left
     move_to_another_address(begun)
     begun.fab("destroy-overlay", "--yes").ok()
 

@@ -242,6 +242,8 @@ def test_deploy_works_on_existing_swarm_and_destroy_leaves_that_swarm_unchanged(
         assert load_json_report(report)["green"]
         bed.fab("status", *THREE_HOSTS).ok()
         doctor = bed.fab("doctor", *THREE_HOSTS, "--json", str(report))
+        if len(bed.do("host1", "docker node ls -qf role=manager").split()) == 1:
+            expected |= {"swarm.managers"}
         assert {finding["check"] for finding in load_json_report(report)["findings"]} == expected, doctor.out
 
         bed.fab("destroy-overlay", *THREE_HOSTS, "--yes").ok()

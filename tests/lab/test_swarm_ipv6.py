@@ -19,6 +19,7 @@ PING_HEADERS = 28
 @pytest.fixture
 def swarm(tmp_path):
     with swarms.create_swarm_bed("28", tmp_path) as bed:
+        bed.write(bed.inventory.name, bed.wanted() | {"swarm": {"managers": 1}})
         for name, address in ADDRESSES.items():
             bed.do(name, f"ip -6 address add {address}/64 dev eth0 nodad")
         swarms.init_swarm(bed, LISTEN, ADDRESSES["host1"])

@@ -51,7 +51,7 @@ def test_settled_fleet_is_asked_little_until_a_probe_fails(tmp_path, backend):
         shop.on(1, "touch -r www/index.html /tmp/time; printf two > www/index.html; touch -r /tmp/time www/*")
         assert "--replace-files" in shop.up().ok().out
 
-        faults.drop_port(bed.hosts[2], "udp", 4789)
+        faults.drop_port(bed.hosts[2], "udp", 8472 if backend == "routed" else 4789)
         failed = shop.up("--json")
         assert "firewall.input" in [
             finding["check"] for finding in json.loads(failed.out)["check"]["findings"]

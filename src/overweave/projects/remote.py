@@ -55,6 +55,12 @@ class NoPython(Refused):
     usual_hint = "`overweave deploy-overlay` installs it"
 
 
+def drop_started_program(writer: Writer) -> None:
+    """End the program of `start_programs` on a host that may get its Python only later."""
+    if starting := _STARTING.pop(writer, None):
+        _end_program(starting())
+
+
 @frozen
 class RemoteProject:
     """A project on the hosts. The ``secrets`` are removed from all that a host says of it."""

@@ -69,7 +69,7 @@ from .placement import Wishes
 from .plan import FileChanges, ProjectPlan, ProjectPlanner, Surroundings
 from .proxies import check_planned_proxies, give_fleet_socket, require_fleet_socket
 from .releases.history import Target
-from .remote import NoPython, start_programs
+from .remote import NoPython, drop_started_program, start_programs
 from .shipment import choose_folder
 
 
@@ -152,6 +152,8 @@ def plan_up(
     start_programs(session)
     compose = gather_compose(session, builds=any(bundle.builds for bundle in bundles))
     engines = [host for host, found in compose.items() if found.has_docker]
+    for host in compose.keys() - engines:
+        drop_started_program(session.hosts[host])
     projects, all_states, unheard_of = [], list[HostState](), list[str]()
     for bundle in bundles:
         states = _gather_states(
