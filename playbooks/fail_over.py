@@ -1,11 +1,12 @@
 """
 Start a database elsewhere after the loss of its host.
 
-When: the host of a service with data does not answer, and you have a backup.
+When: the host of a service with data does not answer, and you have a backup. The arguments are the lost host,
+the service, its new host, and the backup.
 
 Before: go to the project's folder, as for `up`, and name all hosts, also the lost one.
 
-What it does: the runbook shuts the lost host out, starts the service empty on the host of `--to`, and gives
+What it does: the runbook shuts the lost host out, starts the service empty on the other host, and gives
 the backup to the command of `--restore` in its container. Clients see the empty database until that is done.
 If the lost host is back, the last step removes its old container and adds it again. Otherwise, run the same
 command later with `--from-step return`.
@@ -16,10 +17,7 @@ How to undo: the old data stays on the lost host, and `overweave up --place SERV
 goes back to it. What was written since the fail-over is not in it.
 """
 
-from pathlib import Path
-
 from overweave.cli import runbook
-from overweave.core.errors import UsageError
 
 
 @runbook.cluster_task(
@@ -31,14 +29,14 @@ from overweave.core.errors import UsageError
         "backup": "the backup, a file on this machine",
         "restore": "the shell command that reads the backup in the service's container",
     },
-    positional=["host"],
+    positional=["host", "service", "to", "backup"],
 )
 def fail_over(
     c: runbook.FleetContext,
     host: str,
-    service: str = "",
-    to: str = "",
-    backup: str = "",
+    service: str,
+    to: str,
+    backup: str,
     restore: str = "",
     inventory: str | None = None,
     yes: bool = False,
@@ -48,18 +46,11 @@ def fail_over(
     """
     Fail a service over, restore its backup, and take its host back.
 
-    Example: overweave runbook.fail-over db1 --service db --to db2 --backup db.sql --restore 'psql -U
-    postgres'
+    Example: overweave runbook.fail-over db1 db db2 db.sql --restore psql
     """
 
-    def require_options() -> None:
-        if not (service and to and backup and restore):
-            raise UsageError("an option is missing", hint="give --service, --to, --backup and --restore")
-        if not Path(backup).is_file():
-            raise UsageError(f"--backup: {backup} is no file", hint="name the backup on this machine")
-
     def start() -> None:
-        require_options()
+        runbook.require_backup(backup, restore)
         runbook.require_lost_service(c, host, service, inventory)
         runbook.up(
             c,
@@ -71,8 +62,7 @@ def fail_over(
         )
 
     def restore_backup() -> None:
-        require_options()
-        runbook.feed_service(c, service, restore, Path(backup), inventory, yes=yes)
+        runbook.feed_service(c, service, restore, backup, inventory, yes=yes)
 
     def take_back() -> None:
         if not runbook.is_host_up(c, host, inventory):

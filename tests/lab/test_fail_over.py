@@ -47,8 +47,8 @@ def test_no_request_reaches_the_old_database_after_a_fail_over(tmp_path, backend
     """After a power loss the runbook does it, and after a partition the commands that `up` prints."""
     with create_project_bed(CURRENT, tmp_path) as bed:
         shop, lost = Project(bed, "shop"), bed.hosts[2]
-        runbook = ("runbook.fail-over", str(lost.address), *shop.hosts, "--yes", "--service=db")
-        runbook += (f"--to={bed.hosts[1].address}", "--backup=backup", "--restore=cat > /www/row")
+        arguments = (str(lost.address), "db", str(bed.hosts[1].address), "backup", "--restore=cat > /www/row")
+        runbook = ("runbook.fail-over", *arguments, *shop.hosts, "--yes")
 
         def list_answers():
             return shop.on(1, "docker logs shop-client-1").split()

@@ -62,7 +62,13 @@ if TYPE_CHECKING:
     from .commands.trace import trace
     from .commands.tunnel import leave_tunnel, rotate_tunnel_keys
     from .commands.up import up
-    from .execution.host_work import feed_service, is_host_up, reboot_host, require_lost_service
+    from .execution.host_work import (
+        feed_service,
+        is_host_up,
+        reboot_host,
+        require_backup,
+        require_lost_service,
+    )
     from .execution.runner import find_backend
     from .execution.session import Progress, confirm, session
 
@@ -72,7 +78,13 @@ _HELPERS = {
     "engines": ("one_by_one", "outcome", "restart_engines", "show", "upgrade_engines"),
     "migrate": ("leave_store",),
     "overlay": ("change_network",),
-    "execution.host_work": ("feed_service", "is_host_up", "reboot_host", "require_lost_service"),
+    "execution.host_work": (
+        "feed_service",
+        "is_host_up",
+        "reboot_host",
+        "require_backup",
+        "require_lost_service",
+    ),
     "execution.runner": ("find_backend",),
     "execution.session": ("Progress", "confirm", "session"),
     "status": ("wait_for_engines",),

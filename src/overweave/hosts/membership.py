@@ -25,6 +25,7 @@ from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.open_firewalls import gather_firewall_rules
 from overweave.overlay.planning.abandoned import plan_readmission
+from overweave.overlay.planning.fence import list_fenced_hosts
 from overweave.overlay.planning.leaving import LEAVE_REASON
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.proof_record import find_unproven_networks
@@ -32,7 +33,6 @@ from overweave.overlay.session import Session
 from overweave.overlay.tunnel import phases as tunnel
 from overweave.overlay.tunnel.connections import find_lost_host_address
 from overweave.overlay.units import monitor, mtu_probing
-from overweave.overlay.units.fence import list_fenced_hosts
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.docker import networks
 from overweave.remote.facts.fleet import FleetFacts

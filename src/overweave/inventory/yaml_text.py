@@ -304,3 +304,8 @@ def apply_yaml_coercion(value: str) -> str:
         return str(loader.construct_object(yaml.ScalarNode(tag, value)))
     except ValueError:  # such as 0b_
         return value
+
+
+def drop_comments(text: str) -> str:
+    """Return YAML that Overweave has written, with its values alone."""
+    return str(yaml.safe_dump(yaml.safe_load(text), sort_keys=False, allow_unicode=True, width=1 << 20))

@@ -8,6 +8,7 @@ from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ANCHOR_LABEL
 from overweave.overlay.engines.images import forget_deployment
+from overweave.overlay.planning import fence
 from overweave.overlay.planning.leaving import (
     LEAVE_REASON,
     check_no_attached_containers,
@@ -18,7 +19,7 @@ from overweave.overlay.planning.leaving import (
 from overweave.overlay.planning.network import remove_gateway_bridge
 from overweave.overlay.planning.phases import make_plan_of
 from overweave.overlay.proof.proof_record import PROOF_RECORDS
-from overweave.overlay.units import address_unit, boot_unit, fence
+from overweave.overlay.units import address_unit, boot_unit
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.docker.engine import SWARM_TASK_LABEL
 from overweave.remote.facts.host import HostFacts

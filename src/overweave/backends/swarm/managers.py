@@ -160,7 +160,13 @@ def _is_own_swarm_growing(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> bool:
     is_own = all(node.before and not node.before.swarm and node.member.active for node in nodes)
     known = {address for manager in managers for address in manager.member.managers}
     is_growing = len(nodes) < len(fleet.names) or len(managers) % 2 == 0
-    return is_own and is_growing and 0 < len(managers) == len(known) and not fleet.skip_unreachable
+    return (
+        is_own
+        and is_growing
+        and bool(managers)
+        and len(known) <= len(managers)
+        and not fleet.skip_unreachable
+    )
 
 
 def describe_single_manager(facts: FleetFacts) -> Finding | None:

@@ -13,10 +13,10 @@ from overweave.core.waiting import holds_within
 from overweave.overlay.backend_removal import Dead, Removal
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.planning import network_in_use
+from overweave.overlay.planning.fence import plan_fence
 from overweave.overlay.planning.planner import start_engines
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
-from overweave.overlay.units.fence import plan_fence
 from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live

@@ -370,7 +370,7 @@ def _confirm_once(run: TaskRun) -> Callable[[UpPlan, Plan], None]:
         ]:
             names = summarize_containers(stopped, MAX_REMINDER_LENGTH)
             question = f"Let {format_count(len(stopped), 'running container')} restart or stop?"
-            confirm(f"These may restart or stop: {names}.", yes=run.options.yes, question=question)
+            confirm(f"These may restart or stop: {names}.", yes=run.options.yes, prompt=question)
 
     return confirm_new_steps
 

@@ -97,20 +97,29 @@ def require_lost_service(c: FleetContext, host: str, service: str, inventory: st
         )
 
 
+def require_backup(file: str, command: str) -> None:
+    """Raise `UsageError` unless there is a backup, and a command that restores it."""
+    if not Path(file).is_file():
+        raise UsageError(f"the backup {file} is no file", hint="name a file on this machine")
+    if not command:
+        raise UsageError("no command restores the backup", hint="as in --restore 'psql -U postgres'")
+
+
 def feed_service(
     c: FleetContext,
     service: str,
     command: str,
-    file: Path,
+    file: str,
     inventory: str | None = None,
     *,
     yes: bool = False,
 ) -> None:
     """Run a shell command in a service's container, with a file of this machine as its input."""
+    require_backup(file, command)
     project, _, service = service.rpartition("/")
     with (
         start_run(c, replace(HOSTS, inventory=inventory), skip_unreachable=True) as run,
-        file.open("rb") as source,
+        open(file, "rb") as source,
     ):
         rows = list_service_rows(run, Selection(None, project, None), service, "")
         row = choose_container([row for row in rows if row.state == "running"], 1, service, "")

@@ -204,9 +204,9 @@ def show_report(report: RenderableType, data: Mapping[str, Any], json_file: str 
     output_files.write_json(data, json_file)
 
 
-def confirm(statement: str, *, yes: bool, otherwise: str = "nothing was changed", question: str = "") -> bool:
-    """Have the user confirm a ``statement``; a prompt has only the ``question``, if there is one. Return True
-    after a yes at the prompt, and False if ``yes`` (--yes) skipped the prompt.
+def confirm(question: str, *, yes: bool, otherwise: str = "nothing was changed", prompt: str = "") -> bool:
+    """Have the user confirm ``question``, which may be a statement. A terminal gets ``prompt`` in its place,
+    if there is one. Return True after a yes at the prompt, and False if ``yes`` (--yes) skipped the prompt.
 
     Raises `UsageError` if there is no terminal, or if the user declines. ``otherwise`` tells a user who
     declined in what state the hosts are left.
@@ -214,8 +214,8 @@ def confirm(statement: str, *, yes: bool, otherwise: str = "nothing was changed"
     if yes:
         return False
     if not sys.stdin.isatty():
-        raise UsageError(f"{statement} Nobody is there to ask.", hint="add --yes to go on without asking")
-    if not prompt_yes_no(question or (statement if statement.endswith("?") else f"{statement} Go on?")):
+        raise UsageError(f"{question} Nobody is there to ask.", hint="add --yes to go on without asking")
+    if not prompt_yes_no(prompt or (question if question.endswith("?") else f"{question} Go on?")):
         raise UsageError(
             f"not confirmed: {otherwise}", hint="the same command asks again; --yes goes on without asking"
         )

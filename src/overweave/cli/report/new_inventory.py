@@ -7,7 +7,6 @@ have on these hosts. If they were set, the inventory would keep them even when t
 from __future__ import annotations
 
 import json
-import math
 import os
 import re
 import textwrap
@@ -15,8 +14,6 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import fields, replace
 from ipaddress import IPv4Network
 from pathlib import Path
-
-import yaml
 
 from overweave.backends.choice import FleetBackendSupport, HostBackendSupport, assess_backend_support
 from overweave.core.compose import ComposeSource
@@ -33,6 +30,7 @@ from overweave.core.model import (
     Swarm,
 )
 from overweave.core.printable import to_safe_line
+from overweave.inventory.yaml_text import drop_comments
 from overweave.overlay.underlay.addresses import Advertise, choose_underlay_addresses
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -67,8 +65,7 @@ def format_new_inventory(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> s
 
 def format_short_inventory(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> str:
     """Return the inventory that `overweave up` saves: the settings of `format_new_inventory` alone."""
-    settings = yaml.safe_load(format_new_inventory(wanted, resolved, facts))
-    return SHORT_HEADER + yaml.safe_dump(settings, sort_keys=False, allow_unicode=True, width=math.inf)
+    return SHORT_HEADER + drop_comments(format_new_inventory(wanted, resolved, facts))
 
 
 def _format_inventory_lines(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> Iterator[str]:

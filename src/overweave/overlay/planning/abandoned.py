@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
 from overweave.core.frozen import frozen
-from overweave.overlay.units.fence import plan_fence_opening
+from overweave.overlay.planning.fence import plan_fence_opening
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RemoveContainer, Stage, make_plan
 from overweave.remote.steps.context import StepContext

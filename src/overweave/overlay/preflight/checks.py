@@ -9,7 +9,7 @@ from overweave.overlay.engines import dead_engine
 from overweave.overlay.interface.checks import merge_checks
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import rank_finding
-from overweave.overlay.units.fence import drop_fence_effects
+from overweave.overlay.planning.fence import drop_fence_effects
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import (

@@ -23,8 +23,7 @@ from overweave.overlay.deployment_plan import plan_deployment
 DEFAULT_SETTINGS = {"store": {}, "images": {}}
 EXPECTED_INVENTORY = """\
 # An Overweave inventory, made by `overweave init` from facts about its hosts. Lines that are commented out
-# show
-# the defaults on these hosts. `overweave inventory-example` shows all keys.
+# show the defaults on these hosts. `overweave inventory-example` shows all keys.
 # Use it with `overweave deploy-overlay --inventory FILE`, or set OVERWEAVE_INVENTORY.
 
 hosts:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from pathlib import Path
 
@@ -33,6 +34,9 @@ class CannedEngine:
 
     def __init__(self, said):
         self._said = said
+
+    def read_ahead(self, *methods):
+        return contextlib.nullcontext()
 
     def __getattr__(self, call):
         def answer(*arguments):

@@ -34,8 +34,10 @@ class SetFence(FileStep):
     def change(self) -> Change:
         addresses = " ".join(self.addresses)
         files = {
-            SCRIPT: read_bundled_script("overlay/units/fence.sh"),
-            UNIT_FILE: render_template("overlay/units/fence.service.j2", script=SCRIPT, addresses=addresses),
+            SCRIPT: read_bundled_script("overlay/planning/fence.sh"),
+            UNIT_FILE: render_template(
+                "overlay/planning/fence.service.j2", script=SCRIPT, addresses=addresses
+            ),
         }
         # Without the unit's file, the next run tries again.
         start = f'start_unit reload-or-restart "$unit" 60 || {{ rm {UNIT_FILE}; exit 1; }}'
