@@ -364,7 +364,9 @@ class History:
         self.run_up(f"--place={old.service}={target} --place=web={target} --leave-data")
         self.away, self.skipped, self.is_settled = None, [], False
         for service in tool.list_abandoned_services(self.hosts, lost.name):
-            lost.engine.remove_containers([c.id for c in lost.engine.containers if c.service == service])
+            for container in [c for c in lost.engine.containers if c.service == service]:
+                container.is_running = False
+                lost.engine.remove_containers([container.id])
         if len({host for host, _ in self.list_running("db")}) > 1:
             self.broken.append(f"{lost.name} returns with its old database")
 
