@@ -16,7 +16,8 @@ fence() { # TOOL ADDRESS...
     done
     $tool -w -t raw -C PREROUTING -j $chain 2> /dev/null || echo "-I PREROUTING -j $chain"
     echo COMMIT
-  } | $tool-restore -w --noflush
+  } | "$tool-restore" -w --noflush
 }
 
+# shellcheck disable=SC2046 # one word for each address
 fence iptables $(printf '%s\n' "$@" | grep -v :) && fence ip6tables $(printf '%s\n' "$@" | grep :)
