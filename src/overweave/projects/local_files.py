@@ -193,9 +193,8 @@ class FileScanner:
         if (is_large := self._bytes > MAX_BYTES) or len(self._files) >= MAX_FILES:
             limit = f"{MAX_BYTES >> 30} GB" if is_large else f"{MAX_FILES:,} files"
             raise LimitExceeded(
-                f"with {_find_bulk([*map(Path, (*self._files, path))], by_size=is_large)}, the project "
-                f"ships more "
-                f"than {limit}",
+                f"with {_find_bulk([*map(Path, (*self._files, path))], by_size=is_large)}, "
+                f"the project ships more than {limit}",
                 hint="exclude data in .dockerignore; or keep it on the host, and mount it by an "
                 "absolute path",
             )

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from overweave.core.command import change_script, query
-from overweave.core.errors import OverweaveError, Refused, UsageError
+from overweave.core.errors import Interrupted, OverweaveError, Refused, UsageError
 from overweave.core.model import Host
 from overweave.core.parallel import CancelFlag
 from overweave.core.protocols import Activity
@@ -45,6 +45,8 @@ def _ask_host(c: FleetContext, inventory: str | None, name: str, *words: str) ->
     try:
         with connect(fleet, c.config) as session:
             return session.hosts[host.name].ask(query(*words))[0].ok
+    except Interrupted:
+        raise
     except OverweaveError:
         return False
 

@@ -109,7 +109,11 @@ class EngineApi:
 
     def _require_exact_name(self, name: str) -> None:
         """Raise as for a missing network, where the engine might take another one by its ID."""
-        if may_begin_an_id(name) and all(network["Name"] != name for network in self.networks()):
+        if not may_begin_an_id(name):
+            return
+        with self._api_call("listing networks") as client:
+            names = [network["Name"] for network in self._read(client, "networks")]
+        if name not in names:
             raise EngineError(
                 f"network {name} not found", host=self._host.name, hint="see `docker network ls`", status=404
             )
