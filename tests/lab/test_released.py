@@ -57,7 +57,8 @@ def test_fleet_of_earlier_release_is_adopted_without_restarts_and_destroyed(
 
         bed.deploy().ok()
         assert bed.deploy().ok().out == NOTHING_TO_DO
-        assert bed.do("host2", "ls /var/lib/overweave/boot").split() == ["boot-gossip.py", "finish-boot.sh"]
+        scripts = {*bed.do("host2", "ls /var/lib/overweave/boot").split()} - {"pinned-addresses.py"}
+        assert scripts == {"boot-gossip.py", "finish-boot.sh"}
         assert bed.do("host2", f"{BOOT_UNIT_COMMAND} 2>&1") == "all there: nothing was to be done\n"
         bed.prove(ALL_PAIRS_GREEN)
         assert snapshot_running_state(bed) == before

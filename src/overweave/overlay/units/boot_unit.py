@@ -10,8 +10,10 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import replace
+from posixpath import basename
 
 from overweave.core.render import read_bundled_script, render_template
+from overweave.remote import undo
 from overweave.remote.agent import FIND_PYTHON, bundle_program
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
@@ -57,7 +59,13 @@ def render_boot_unit_files(own_address: str, peers: Mapping[str, str], root: str
     quoted_root = json.dumps(root, ensure_ascii=False).replace("%", "%%")
     return files | {
         ADDRESS_SCRIPT: bundle_program("pinned_addresses"),
-        PREPARE_FILE: render_template("overlay/units/prepare.service.j2", script=SCRIPT, root=quoted_root),
+        PREPARE_FILE: render_template(
+            "overlay/units/prepare.service.j2",
+            script=SCRIPT,
+            root=quoted_root,
+            rollback_unit=basename(undo.UNIT),
+            rollback=undo.ROLLBACK_ARGV[0],
+        ),
     }
 
 

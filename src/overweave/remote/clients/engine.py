@@ -103,20 +103,14 @@ class EngineApi:
 
     def network(self, name: str, *, verbose: bool = False) -> Json:
         """Inspect a network. ``verbose`` adds its services and tasks on all swarm nodes."""
-        self._require_exact_name(name)
-        with self._api_call(f"inspecting network {name}") as client:
+        with self._api_call(doing := f"inspecting network {name}") as client:
+            self._require_exact_name(client, name, doing)
             return client.inspect_network(name, verbose=verbose or None)
 
-    def _require_exact_name(self, name: str) -> None:
+    def _require_exact_name(self, client: DockerStreamClient, name: str, doing: str) -> None:
         """Raise as for a missing network, where the engine might take another one by its ID."""
-        if not may_begin_an_id(name):
-            return
-        with self._api_call("listing networks") as client:
-            names = [network["Name"] for network in self._read(client, "networks")]
-        if name not in names:
-            raise EngineError(
-                f"network {name} not found", host=self._host.name, hint="see `docker network ls`", status=404
-            )
+        if may_begin_an_id(name) and all(found["Name"] != name for found in self._read(client, "networks")):
+            raise EngineError(f"{doing}: network {name} not found", host=self._host.name, status=404)
 
     def containers(self) -> list[Json]:
         """List all containers, including stopped ones."""
@@ -247,8 +241,8 @@ class EngineApi:
             return str(client.send_json("/networks/create", spec)["Id"])
 
     def remove_network(self, name: str) -> None:
-        self._require_exact_name(name)
-        with self._api_call(f"removing network {name}") as client:
+        with self._api_call(doing := f"removing network {name}") as client:
+            self._require_exact_name(client, name, doing)
             client.remove_network(name)
 
     def disconnect(self, network: str, endpoint: str) -> None:
