@@ -136,6 +136,24 @@ def test_forward_refuses_bad_target_or_busy_port_with_hint(deployed):
 
 
 @on_current
+def test_forward_finds_a_service_on_the_network_of_its_project(deployed):
+    def start_service(host, project):
+        deployed.undo.append(lambda: deployed.do(host, f"docker network rm {project}_default"))
+        deployed.do(host, f"docker network create {project}_default")
+        labels = f"-l com.docker.compose.project={project} -l com.docker.compose.service=web"
+        start_server_container(deployed, host, f"{project}-web-1", f"--network {project}_default {labels}")
+
+    start_service("host2", "shop")
+    with start_forward(deployed, "web:80") as (_, forward):
+        assert fetch_hostname(connect(forward)) == "shop-web-1.host2"
+    start_service("host3", "blog")
+    ran = deployed.fab("forward", "web:80")
+    assert (ran.status, "add --network blog_default or shop_default" in ran.said) == (2, True), ran
+    with start_forward(deployed, "web:80", "--network", "blog_default") as (_, forward):
+        assert fetch_hostname(connect(forward)) == "blog-web-1.host3"
+
+
+@on_current
 @pytest.mark.long
 def test_forward_survives_deploy_and_container_restart_but_not_ssh_loss(deployed):
     start_server_container(deployed, "host2", "web")

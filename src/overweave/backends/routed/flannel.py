@@ -211,7 +211,7 @@ def check_deployed_network(facts: FleetFacts) -> Iterator[Finding]:
         return
     facts = replace(facts, fleet=facts.fleet.only(configs))
     yield from (*_check_flanneld(facts, "start flanneld there"), *_check_peer_routes(facts))
-    replace_hint = "`overweave deploy-overlay --replace-network`, when no container is on the network"
+    replace_hint = "`overweave deploy-overlay --replace-network`"
     for name, lease in collect_leases(facts.fleet, facts.hosts).items():
         config = configs[name]
         host_slice = config.slices(config.number)[0]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+from dataclasses import replace
 
 from invoke.exceptions import Exit
 from rich.text import Text
@@ -25,7 +26,7 @@ FORWARD_OPTIONS = READING.plus("network")
     help={
         "target": "NAME:PORT or HOST:NAME:PORT; NAME is a container, an alias, or a service",
         "port": "the port to listen on at this machine's 127.0.0.1 (default: a free port)",
-        "network": "the network that the container is on (default: the overlay)",
+        "network": "the network that the container is on (default: the overlay, else its project's)",
         "json": (
             "write a line of JSON to this file for each container that the port is forwarded to; - for stdout"
         ),
@@ -41,7 +42,7 @@ def forward(c: FleetContext, target: str, options: Options = FORWARD_OPTIONS, po
 
     Example: overweave forward web:80 --port 8080
     """
-    wanted = parse_target(target)
+    wanted = replace(parse_target(target), network=options.network or "")
     # Hosts that did not answer at the start say nothing about the end.
     with (
         contextlib.suppress(Exit),

@@ -48,8 +48,9 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
     Add a host to a deployed overlay.
 
     Works as deploy-overlay does, on the new host alone: only faults of that host stop it. The other hosts get
-    one new entry in the list of peers of their boot unit and their monitor. If an engine or a container there
-    had to restart, the task refuses. At the end all pairs are tested in both directions.
+    one new entry in the list of peers of their boot unit and their monitor, and a growing swarm makes some of
+    them managers. If an engine or a container there had to restart, the task refuses. At the end all pairs
+    are tested in both directions.
 
     Example: overweave add-host web4
     """
@@ -100,7 +101,7 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
     | {
         "host": "the host to remove, given by its name in the inventory or by its address",
         "dead": "the host is gone for good: don't contact it",
-        "disconnect": "disconnect your containers on that host from the overlay",
+        "disconnect": "disconnect your containers there from the overlay, also those of placed services",
     },
 )
 def remove_host(

@@ -78,7 +78,7 @@ def store_status(c: FleetContext, options: Options = READING) -> None:
     Show the store: servers, leader, engines, networks.
 
     Exit code 1 if something is wrong: no leader, a server that is missing or does not vote, an even number of
-    voters, an engine without a session (in etcd, without its key).
+    voters, an engine without a session (in etcd, without its key), a certificate that expires within 30 days.
 
     Example: overweave store-status -H host1,host2
     """

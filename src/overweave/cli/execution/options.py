@@ -24,7 +24,7 @@ PROOF_REPORT_HELP = {
 INVENTORY = {
     "inventory": (
         "the inventory file, or - for standard input. The default is $OVERWEAVE_INVENTORY, then the "
-        "inventory of a running lab, then inventory/overweave.yml"
+        "inventory of a running lab, then, without -H, inventory/overweave.yml"
     )
 }
 FLEET = INVENTORY | {"yes": "don't ask for confirmation"}

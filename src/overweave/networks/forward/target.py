@@ -9,6 +9,7 @@ from dataclasses import replace
 from overweave.core.command import query_script
 from overweave.core.errors import Refused, UsageError
 from overweave.core.frozen import frozen
+from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.networks.trace.find_container import Replica, choose_container, identify_host_network
 from overweave.overlay.probing.syn_verdicts import format_sorted_names
@@ -30,12 +31,14 @@ class ForwardTarget:
 
     - ``host``: the host on which the container must run; "" for any.
     - ``project``: the Compose project or swarm service to which it must belong; None for any.
+    - ``network``: the network on which it must be; "" for the main one, else one of its Compose project.
     """
 
     name: str
     port: int
     host: str = ""
     project: str | None = None
+    network: str = ""
 
     @property
     def word(self) -> str:
@@ -55,24 +58,17 @@ def parse_target(text: str) -> ForwardTarget:
 
 
 def find_replicas(session: Session, target: ForwardTarget) -> list[Replica]:
-    """Return the running containers that have the target's name on the fleet's network: as their own name,
-    else as their service's, else as an alias.
+    """Return the running containers that have the target's name on its network: as their own name, else as
+    their service's, else as an alias.
 
     Hosts that don't answer are left out. Raises `UsageError` if the containers are not replicas of one
     service.
     """
-    network, name = session.fleet.network.name, target.name.lower()
-
-    def list_host_attachments(host: str) -> list[Attachment]:
-        """Return a host's running containers on the network, without starting a stopped engine."""
-        listed = list_attachments(session.hosts[host].engine) if _can_query_engine(session, host) else ()
-        return [
-            attachment for attachment in listed if attachment.running and attachment.network_name == network
-        ]
-
-    attachments_by_host = session.each(
-        [host for host in session.hosts if target.host in ("", host)], list_host_attachments
-    ).values
+    network, name = target.network or session.fleet.network.name, target.name.lower()
+    attachments_by_host = {
+        host: [attachment for attachment in attachments if attachment.network_name == network]
+        for host, attachments in _list_running_attachments(session, target).items()
+    }
 
     def select_matching(predicate: Callable[[str, Attachment], bool]) -> list[tuple[str, Attachment]]:
         """Return (host, container) for the containers that satisfy ``predicate``, within the target's Compose
@@ -127,6 +123,36 @@ def find_replicas(session: Session, target: ForwardTarget) -> list[Replica]:
     return backends
 
 
+def _list_running_attachments(session: Session, target: ForwardTarget) -> Mapping[str, list[Attachment]]:
+    """Return the attachments of the running containers on the target's hosts, without starting a stopped
+    engine."""
+
+    def list_host_attachments(host: str) -> list[Attachment]:
+        listed = list_attachments(session.hosts[host].engine) if _can_query_engine(session, host) else ()
+        return [attachment for attachment in listed if attachment.running]
+
+    hosts = [host for host in session.hosts if target.host in ("", host)]
+    return session.each(hosts, list_host_attachments).values
+
+
+def _find_project_network(session: Session, target: ForwardTarget) -> str:
+    """Return a network of the Compose service or container that has the target's name; "" if there is none.
+    Raises `UsageError` if several projects have the name."""
+    networks = group_by_key(
+        (attachment.project, attachment.network_name)
+        for attachments in _list_running_attachments(session, target).values()
+        for attachment in attachments
+        if attachment.project and attachment.has_dns and target.name.lower() in attachment.names({})
+    )
+    choices = sorted(map(min, networks.values()))
+    if len({*choices}) > 1:
+        raise UsageError(
+            f"'{target.word}' is ambiguous: the projects {format_sorted_names([*networks])} have it",
+            hint=f"add --network {' or '.join(choices)}",
+        )
+    return choices[0] if choices else ""
+
+
 def _are_on_separate_networks(session: Session, found: Sequence[tuple[str, Attachment]]) -> bool:
     """Return whether the containers are on different networks with the same name. The per-host bridges of a
     routed network count as one network, although each has its own ID."""
@@ -138,11 +164,13 @@ def _are_on_separate_networks(session: Session, found: Sequence[tuple[str, Attac
 def resolve_initial_target(session: Session, target: ForwardTarget) -> tuple[ForwardTarget, list[Replica]]:
     """Find the running containers to forward to, or raise an error that says why there is none.
 
-    Return them with a copy of the target that limits later searches to their Compose project or swarm
-    service.
+    Return them with a copy of the target that limits later searches to their network, and to their Compose
+    project or swarm service.
     """
     if backends := find_replicas(session, target):
         return replace(target, project=backends[0].project), backends
+    if not target.network and (network := _find_project_network(session, target)):
+        return resolve_initial_target(session, replace(target, network=network))
     may_ask = session.each(session.hosts, lambda host: _can_query_engine(session, host)).all()
     hosts = [host for host in may_ask if may_ask[host]]
     listed = session.each(hosts, lambda host: list_host_containers(session.hosts[host].engine, host))
@@ -163,7 +191,7 @@ def resolve_initial_target(session: Session, target: ForwardTarget) -> tuple[For
         return resolve_initial_target(session, replace(target, name=chosen.name, host=chosen.host))
     container = inspect_container(session.hosts[chosen.host].engine, chosen.host, chosen.id)
     networks = [endpoint.network for endpoint in container.endpoints]
-    message = f"container {chosen.name} is not on network {session.fleet.network.name}"
+    message = f"container {chosen.name} is not on network {target.network or session.fleet.network.name}"
     if container.shares:
         hint = f"it uses the network of {container.shares}: give {container.shares}:{target.port}"
     else:
