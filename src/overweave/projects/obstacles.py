@@ -189,6 +189,20 @@ def check_gateway_ports(bundle: Bundle, places: Places, facts: FleetFacts) -> It
                 yield warning("placement.gateway", seen, matters=matters, fix=fix)
 
 
+def find_name_clashes(bundle: Bundle, places: Places, facts: FleetFacts) -> Iterator[Refused]:
+    """Refuse the services on several hosts if a network takes each container's name only once. Compose gives
+    the containers of all hosts the same names."""
+    for name, hosts in places.items() if backend_of(facts.fleet).traits.unique_names else ():
+        service = bundle.services[name]
+        if len(hosts) > 1 and service.replicas and {*service.networks} - {*PREDEFINED_NETWORKS}:
+            yield Refused(
+                f"service {name} can't run on {abbreviate_names(hosts)}: its containers have the same name "
+                "on each host, and with a cluster store, a name can be on a network only once",
+                hint=f"`--place {quote(f'{bundle.name}/{name}={hosts[0]}')}` runs it on one host; a swarm "
+                "and a routed network have no such limit",
+            )
+
+
 def find_missing_networks(
     bundle: Bundle, places: Places, facts: FleetFacts, planned: Collection[str]
 ) -> Iterator[Refused]:

@@ -62,6 +62,7 @@ from .obstacles import (
     describe_needs,
     find_double_claims,
     find_missing_networks,
+    find_name_clashes,
     list_claims,
 )
 from .options import UpOptions
@@ -94,9 +95,9 @@ class UpPlan:
     @property
     def needs_room(self) -> bool:
         """Whether hosts get packages, images or data, so that a full disk is worth a warning beforehand."""
-        kinds = BuildImages | CopyImage | PullServiceImage | UploadServiceImage
-        brings_images = any(isinstance(step, kinds) for step in self.plan.steps)
-        return brings_images or not self.is_complete or any(project.moving for project in self.projects)
+        kinds = InstallCompose, InstallBuildx, BuildImages, CopyImage, PullServiceImage, UploadServiceImage
+        brings_files = any(isinstance(step, kinds) for step in self.plan.steps)
+        return brings_files or not self.is_complete or any(project.moving for project in self.projects)
 
     def plan_shutting_out(self, session: Session) -> Plan:
         """Plan that the other hosts forget the lost ones. Raises `Refused` for one that they still reach."""
@@ -113,6 +114,7 @@ class UpPlan:
         }
         raise_refusals(
             [e for p in self.projects for e in find_missing_networks(p.bundle, p.hosts, facts, created)]
+            + [e for p in self.projects for e in find_name_clashes(p.bundle, p.hosts, facts)]
             + findings_to_refusals(self._check_gateway_ports(facts))
         )
 

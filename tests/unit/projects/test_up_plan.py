@@ -12,10 +12,12 @@ from overweave.inventory.load import parse_fleet
 from overweave.projects.data.choices import Choices
 from overweave.projects.facts import HostState, find_placement
 from overweave.projects.local_files import MAX_BYTES
+from overweave.projects.obstacles import find_name_clashes
 from overweave.projects.placement import parse_places, place_services
 from overweave.projects.plan import FileChanges, ProjectPlanner, Surroundings, UpOptions
 from overweave.projects.read import Reading, read_bundle
 from overweave.projects.shipment import choose_folder, pack_builds, pack_services
+from overweave.remote.facts.fleet import FleetFacts
 
 FOLDER = "/srv/overweave/myshop"
 SHOP = """\
@@ -63,6 +65,25 @@ def test_newest_placement_counts_under_any_names_and_its_hosts_must_be_present(s
     assert find_placement(states)["services"] == {"db": ["10.0.0.2"]}
     with pytest.raises(Refused, match="placed on db2, which is not among"):
         place_services(shop, {"a": make_host(host="a", placement=new)}, {"db": ["a"]}, Choices())
+
+
+@pytest.mark.parametrize(
+    ("backend", "settings", "hosts", "is_refused"),
+    [
+        ("consul", "", "ab", True),
+        ("consul", "", "a", False),
+        ("consul", "network_mode: host", "ab", False),
+        ("consul", "scale: 0", "ab", False),
+        ("swarm", "", "ab", False),
+    ],
+)
+def test_service_on_two_hosts_is_refused_where_its_names_would_clash(
+    tmp_path, backend, settings, hosts, is_refused
+):
+    bundle = read_files(tmp_path, {MAIN: f"services: {{api: {{image: x, {settings}}}}}"})
+    facts = FleetFacts(parse_fleet(f"{{hosts: [a, b], backend: {backend}}}"), {})
+    hints = [refusal.hint.split("`")[1] for refusal in find_name_clashes(bundle, {"api": [*hosts]}, facts)]
+    assert hints == ["--place myshop/api=a"] * is_refused
 
 
 def test_update_begins_on_the_broken_host_and_waits_there(shop):
