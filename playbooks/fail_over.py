@@ -9,7 +9,7 @@ Before: go to the project's folder, as for `up`, and name all hosts, also the lo
 What it does: the runbook shuts the lost host out, starts the service empty on the other host, and gives
 the backup to the command of `--restore` in its container. Clients see the empty database until that is done.
 If the lost host is back, the last step removes its old container and adds it again. Otherwise, run the same
-command later with `--from-step return`.
+command later with `--from-step return`. If your inventory places the service, enter its new host there.
 
 Where it stops: if the host answers, if the service is not placed there, or if the restore fails.
 
@@ -69,7 +69,8 @@ def fail_over(
             runbook.Progress()(host, "next: when it is back, run the same command with --from-step return")
             return
         runbook.add_host(c, host, inventory=inventory, yes=yes)
-        runbook.up(c, inventory=inventory, yes=yes)
+        # The inventory may still place the service on the lost host.
+        runbook.up(c, inventory=inventory, place=[f"{service}={to}"], yes=yes)
 
     runbook.follow(
         [

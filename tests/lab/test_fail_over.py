@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 
@@ -13,6 +14,7 @@ from tests.lab.projects import SERVER, Project, create_project_bed
 from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
+from overweave.remote.facts.installed import fence
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -94,10 +96,13 @@ def test_no_request_reaches_the_old_database_after_a_fail_over(tmp_path, backend
             assert "placement.behind" in bed.run("check", *shop.hosts, "--json").out
             shop.up().ok()
         else:
-            shop.type(*runbook, "--from-step=return").ok()
+            project = {"file": "compose.yaml", "place": {"db": str(lost.address)}}
+            stale = {"hosts": [str(host.address) for host in bed.hosts], "compose": [project]}
+            shop.write({"stale.yml": json.dumps(stale)})
+            shop.type(*runbook, "--inventory=stale.yml", "--from-step=return").ok()
         assert "placement.behind" not in bed.run("check", *shop.hosts, "--json").ok().out
         assert shop.list_containers().keys() == {"client@1", "db@2", "web@2", "web@3"}
         assert shop.on(3, "docker exec shop-web-1 sh -c 'echo $VERSION'") == "2\n"
         assert shop.on(3, "cat /var/lib/docker/volumes/shop_data/_data/row") == "old\n"
         assert {*list_answers()[before:]} == {"restored"}
-        shop.on(1, "! iptables -t raw -S | grep FENCE; test ! -e /etc/overweave/fence")
+        shop.on(1, f"! iptables -t raw -S | grep FENCE && test ! -e {fence.FOLDER}")
