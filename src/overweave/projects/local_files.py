@@ -8,7 +8,7 @@ import os
 import stat
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,7 +19,6 @@ from overweave.agent.model.shipping import (
 )
 from overweave.agent.project.frames import CHUNK_BYTES
 from overweave.core.files import get_state_folder
-from overweave.core.frozen import frozen
 from overweave.inventory.compose.text import ComposeError, LimitExceeded, read_project_file
 
 from .dockerignore import IgnoreFile, Matches
@@ -31,9 +30,12 @@ INVENTORY = "inventory/overweave.yml"
 """`up` may write it into the project's folder, which must not count as a change."""
 
 
-@frozen
+@dataclass(slots=True)
 class LocalFile:
-    """A file, folder or link to be shipped. Without a ``group``, it gets that of the host's Docker."""
+    """A file, folder or link to be shipped. Without a ``group``, it gets that of the host's Docker.
+
+    Nothing changes an instance. It is not frozen only because a large tree would take longer to list.
+    """
 
     source: Path | str | bytes = field(repr=False)
     signature: str = field(repr=False)
@@ -98,7 +100,7 @@ class FileScanner:
 
     def __init__(self, saved: SavedFiles | None = None, cache: DigestCache | None = None) -> None:
         self._saved, self._cache = saved, cache or DigestCache("")
-        self._infos: dict[object, os.stat_result] = {}
+        self._unread: dict[object, os.stat_result] = {}
         self.skipped: set[Path] = set()
         self.followed: set[str] = set()
         self._files: dict[str, LocalFile] = {}
@@ -170,7 +172,7 @@ class FileScanner:
         if file.source not in self._digests:
             with open(file.source, "rb") as stream:
                 self._digests[file.source] = hashlib.file_digest(stream, "sha256").hexdigest()
-            self._cache.note(self._infos[file.source], self._digests[file.source])
+            self._cache.note(self._unread[file.source], self._digests[file.source])
         return LocalFile(file.source, self._digests[file.source], file.mode, file.owner, file.group)
 
     def _is_folder(self, path: Path) -> bool:
@@ -188,7 +190,7 @@ class FileScanner:
                 f"the saved release names {path}, which is outside it",
                 hint="check out the release, and run `overweave up`",
             )
-        info = self._infos[path] = os.lstat(path)
+        info = os.lstat(path)
         self._bytes += info.st_size
         if (is_large := self._bytes > MAX_BYTES) or len(self._files) >= MAX_FILES:
             limit = f"{MAX_BYTES >> 30} GB" if is_large else f"{MAX_FILES:,} files"
@@ -198,14 +200,16 @@ class FileScanner:
                 hint="exclude data in .dockerignore; or keep it on the host, and mount it by an "
                 "absolute path",
             )
-        is_own = info.st_uid == self._user and info.st_mode & stat.S_IRUSR
-        if stat.S_ISREG(info.st_mode) and not (is_own or os.access(path, os.R_OK)):
-            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), path)
-        signature = FOLDER if stat.S_ISDIR(info.st_mode) else ""
         if stat.S_ISREG(info.st_mode):
-            signature = self._cache.recall(info) or UNREAD
+            is_own = info.st_uid == self._user and info.st_mode & stat.S_IRUSR
+            if not (is_own or os.access(path, os.R_OK)):
+                raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), path)
+            if not (signature := self._cache.recall(info)):
+                signature, self._unread[path] = UNREAD, info
         elif stat.S_ISLNK(info.st_mode):
             signature = LINK + os.readlink(path)
+        else:
+            signature = FOLDER if stat.S_ISDIR(info.st_mode) else ""
         attributes = info.st_mode & 0o1777, info.st_uid, info.st_gid
         if self._saved:
             attributes = self._saved.attributes.get(Path(path), (0o755, 0, 0))

@@ -40,14 +40,18 @@ ENVIRONMENT = {
 
 
 class HostProject:
-    """``manifest`` has the content's digest and the mode of each file that was shipped, by path."""
+    """A project's record and files on this host, for one request."""
 
     def __init__(self, name: str) -> None:
         self.name, self.engine = name, EngineClient(ENGINE_SECONDS)
         self.record = read_records().get(name) or make_empty_record()
-        self.manifest: dict[str, list[Any]] = {}
-        with contextlib.suppress(FileNotFoundError), open(f"{STATE_FOLDER}/{name}.files", "rb") as file:
-            self.manifest = json.load(file)
+
+    @functools.cached_property
+    def manifest(self) -> dict[str, list[Any]]:
+        """The content's digest and the mode of each file that was shipped, by path."""
+        with contextlib.suppress(FileNotFoundError), open(f"{STATE_FOLDER}/{self.name}.files", "rb") as file:
+            return dict(json.load(file))
+        return {}
 
     @functools.cached_property
     def digests(self) -> DigestCache:
