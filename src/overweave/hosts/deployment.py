@@ -8,7 +8,6 @@ from functools import partial
 
 from overweave.core.compose import ComposeProject
 from overweave.core.errors import FleetError, Refused, raise_refusals
-from overweave.core.findings import Severity
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.core.parallel import start_in_background
@@ -52,7 +51,7 @@ def preview_further_networks(
     if not projects and not _has_further_networks(session.found):
         return Plan()
     # Imported late: a fleet with one network does not wait for these modules.
-    from overweave.networks.declared.run import gather_network_state, plan_and_check_networks
+    from overweave.networks.declared.run import gather_network_state, plan_and_check_networks, show_warnings
     from overweave.networks.declared.selection import NetworkSelection
 
     selection = NetworkSelection(projects, listed=False, ahead=True, restarts=True)
@@ -61,11 +60,8 @@ def preview_further_networks(
         session, observed, replaces=replace_network, selection=selection
     )
     raise_refusals(reconciliation.refused)
-    for finding in findings:
-        if warns and finding.severity is Severity.WARNING:
-            session.progress(finding.where, finding.line)
-    for note in reconciliation.notes if warns else ():
-        session.progress("", f"warning: {note}")
+    if warns:
+        show_warnings(session, reconciliation, findings)
     return reconciliation.plan
 
 
@@ -75,7 +71,7 @@ def are_networks_settled(session: Session, projects: tuple[ComposeProject, ...])
     It goes by the session's facts, without preflight's tests of the machines and of the paths between them.
     The warnings of a settled fleet are shown.
     """
-    from overweave.networks.declared.run import gather_network_state, plan_and_check_networks
+    from overweave.networks.declared.run import gather_network_state, plan_and_check_networks, show_warnings
     from overweave.networks.declared.selection import NetworkSelection
 
     facts, selection = session.found, NetworkSelection(projects, listed=False, restarts=True)
@@ -96,10 +92,7 @@ def are_networks_settled(session: Session, projects: tuple[ComposeProject, ...])
         return False
     if further.plan or further.refused or unproven():
         return False
-    for finding in (finding for finding in (*findings, *more) if finding.severity is Severity.WARNING):
-        session.progress(finding.where, finding.line)
-    for note in further.notes:
-        session.progress("", f"warning: {note}")
+    show_warnings(session, further, (*findings, *more))
     return True
 
 

@@ -6,7 +6,7 @@ import os
 import shlex
 import sys
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 
 from rich.console import Group
 
-from overweave.agent.model.placement import make_empty_record
 from overweave.cli.execution import fleet
 from overweave.cli.execution.data_options import DATA_HELP, DataOptions, describe_stranded, read_choices
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
@@ -41,17 +40,15 @@ from overweave.cli.report.serialise import build_json_report
 from overweave.cli.report.truncation import MAX_REMINDER_LENGTH, summarize_containers
 from overweave.cli.shell.habits import ALL_SERVICES
 from overweave.core.compose import ComposeSource
-from overweave.core.errors import Refused, UsageError
+from overweave.core.errors import UsageError
 from overweave.core.files import write_atomically
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
 from overweave.core.protocols import Activity
 from overweave.core.wording import format_count
 from overweave.inventory.compose.read import read_project_name, require_distinct_projects
-from overweave.projects.hosts.skipping import list_absent_services
-from overweave.projects.model import Bundle
 from overweave.projects.options import DRAIN_SECONDS, UpOptions
-from overweave.projects.placement import Wishes, find_service, parse_places, parse_socket_users
+from overweave.projects.placement import find_service, parse_places, parse_socket_users
 from overweave.projects.read import Reading, read_bundle
 from overweave.projects.steps import ServiceStep
 from overweave.remote.steps import Plan
@@ -191,6 +188,7 @@ def up(
         from overweave.overlay.check.run import check_projects
         from overweave.overlay.probing.check_agents import CheckAgents
         from overweave.projects.check import check_placements, confirm_outcomes
+        from overweave.projects.hosts.remaining import leave_out_absent
         from overweave.projects.releases.rollback import undo_releases
         from overweave.projects.up import find_faults_below, plan_up, run_up
 
@@ -198,7 +196,7 @@ def up(
         names = [bundle.name for bundle in bundles]
         away = {name: wanted.host(name) for name in (run.skipped.names if run.skipped else ())}
         if away:
-            bundles = _leave_out_absent(run, sources, bundles, wishes, reading)
+            bundles = leave_out_absent(session, sources, bundles, wishes, reading, [*away])
         chosen = UpOptions(
             choices,
             pull,
@@ -276,40 +274,6 @@ def up(
     elif plan and verdict.healthy:
         progress("", "next: the tasks ps and logs show the services; check tests them")
     exit_unless(verdict.healthy)
-
-
-def _leave_out_absent(
-    run: TaskRun,
-    sources: Sequence[ComposeSource],
-    bundles: Sequence[Bundle],
-    wishes: Mapping[str, Wishes],
-    reading: Reading,
-) -> list[Bundle]:
-    """Return the projects without the services whose hosts are all skipped. Raises `Refused` if none is
-    left."""
-    away, remaining = run.skipped.names if run.skipped else (), []
-    for source, bundle in zip(sources, bundles, strict=True):
-        last = run.session.found.placements.get(bundle.name) or make_empty_record()["placement"]
-        if not (absent := list_absent_services(bundle, last, wishes[bundle.name], away)):
-            remaining.append(bundle)
-            continue
-        run.progress(
-            "", f"warning: no host of {', '.join(absent)} answers, so {bundle.name} is updated without that"
-        )
-        if others := [name for name in bundle.services if name not in absent]:
-            part = read_bundle(
-                source,
-                [*run.session.fleet.names, *away],
-                replace(reading, services=others, adds_dependencies=False),
-            )
-            remaining.append(
-                replace(part, fleet_socket=bundle.fleet_socket, socket_option=bundle.socket_option)
-            )
-    if not remaining:
-        raise Refused(
-            "all services are on hosts that don't answer", hint="`--place SERVICE=HOST` starts one elsewhere"
-        )
-    return remaining
 
 
 def _list_comebacks(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field, replace
 
 from overweave.core.declared_networks import PARENT_INTERFACE_DRIVERS
@@ -157,6 +157,15 @@ def _refuse_unschedulable_nodes(facts: FleetFacts, plan: Plan) -> list[Refused]:
     return refused if len(fleet.names) - len(refused) < 2 else []
 
 
+def show_warnings(session: Session, reconciliation: Reconciliation, findings: Iterable[Finding]) -> None:
+    """Print the warnings among the findings, and the plan's notes."""
+    for finding in findings:
+        if finding.severity is Severity.WARNING:
+            session.progress(finding.where, finding.line)
+    for note in reconciliation.notes:
+        session.progress("", f"warning: {note}")
+
+
 def apply_networks(
     session: Session,
     *,
@@ -177,11 +186,7 @@ def apply_networks(
         session, gather_network_state(session, selection, facts), replaces=replaces, selection=selection
     )
     raise_refusals(reconciliation.refused)
-    for finding in host_findings:
-        if finding.severity is Severity.WARNING:
-            session.progress(finding.where, finding.line)
-    for note in reconciliation.notes:
-        session.progress("", f"warning: {note}")
+    show_warnings(session, reconciliation, host_findings)
     before(reconciliation)
     done, former = Done(), list_networks(session.found)
     changed = _list_changed_networks(reconciliation.plan)

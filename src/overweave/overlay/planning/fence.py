@@ -20,6 +20,8 @@ from overweave.remote.steps.base import no_undo
 from overweave.remote.steps.files import FileStep
 from overweave.remote.steps.units import build_unit_install
 
+GOSSIP_CHECKS = ("pairs.tcp-7946", "pairs.udp-7946")
+
 
 @frozen
 class SetFence(FileStep):
@@ -89,9 +91,5 @@ def drop_fence_effects(facts: FleetFacts, findings: Iterable[Finding]) -> list[F
     return [
         finding
         for finding in findings
-        if not (
-            finding.check.startswith("pairs.")
-            and "7946" in finding.seen
-            and {finding.host, finding.peer} & fenced
-        )
+        if not (finding.check in GOSSIP_CHECKS and {finding.host, finding.peer} & fenced)
     ]
