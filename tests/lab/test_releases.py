@@ -249,7 +249,7 @@ def test_update_that_is_cut_off_at_any_phase_leaves_a_generation_that_serves(hos
             site.on(number, f"mkdir -p /srv/gate; touch /srv/gate/{version}")
 
     def count_containers():
-        return int(site.on(2, "docker ps -qf label=com.docker.compose.service=web | wc -l"))
+        return int(site.on(2, "docker ps -qf name=gated-web | wc -l"))
 
     def ask_site():
         return site.on(1, "docker exec gated-client-1 wget -qT 3 -O- web || :").strip()
