@@ -261,7 +261,7 @@ def up(
             updated,
             lambda: [*check_placements(session, updated, ignored), *warnings],
             # A deployment may have installed Python since they started.
-            agents if is_trusted else None,
+            agents if plan == planned.plan else None,
         )
         if is_trusted and verdict.failures:
             verdict = replace(verdict, findings=(*find_faults_below(session), *verdict.findings))
