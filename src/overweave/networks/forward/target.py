@@ -23,6 +23,8 @@ WOULD_START_ENGINE_QUERY = query_script(
 )
 """A query that succeeds if the engine is stopped, and systemd would start it for whoever connects to its
 socket."""
+Attachments = Mapping[str, Sequence[Attachment]]
+"""Attachments by host."""
 
 
 @frozen
@@ -64,10 +66,15 @@ def find_replicas(session: Session, target: ForwardTarget) -> list[Replica]:
     Hosts that don't answer are left out. Raises `UsageError` if the containers are not replicas of one
     service.
     """
-    network, name = target.network or session.fleet.network.name, target.name.lower()
+    return _select_replicas(session, target, _list_running_attachments(session, target))
+
+
+def _select_replicas(session: Session, target: ForwardTarget, running: Attachments) -> list[Replica]:
+    """Return what `find_replicas` does, from the attachments that the hosts have listed."""
+    network, name = _get_network(session, target), target.name.lower()
     attachments_by_host = {
         host: [attachment for attachment in attachments if attachment.network_name == network]
-        for host, attachments in _list_running_attachments(session, target).items()
+        for host, attachments in running.items()
     }
 
     def select_matching(predicate: Callable[[str, Attachment], bool]) -> list[tuple[str, Attachment]]:
@@ -123,7 +130,11 @@ def find_replicas(session: Session, target: ForwardTarget) -> list[Replica]:
     return backends
 
 
-def _list_running_attachments(session: Session, target: ForwardTarget) -> Mapping[str, list[Attachment]]:
+def _get_network(session: Session, target: ForwardTarget) -> str:
+    return target.network or session.fleet.network.name
+
+
+def _list_running_attachments(session: Session, target: ForwardTarget) -> Attachments:
     """Return the attachments of the running containers on the target's hosts, without starting a stopped
     engine."""
 
@@ -135,12 +146,12 @@ def _list_running_attachments(session: Session, target: ForwardTarget) -> Mappin
     return session.each(hosts, list_host_attachments).values
 
 
-def _find_project_network(session: Session, target: ForwardTarget) -> str:
+def _find_project_network(target: ForwardTarget, running: Attachments) -> str:
     """Return a network of the Compose service or container that has the target's name; "" if there is none.
     Raises `UsageError` if several projects have the name."""
     networks = group_by_key(
         (attachment.project, attachment.network_name)
-        for attachments in _list_running_attachments(session, target).values()
+        for attachments in running.values()
         for attachment in attachments
         if attachment.project and attachment.has_dns and target.name.lower() in attachment.names({})
     )
@@ -167,10 +178,13 @@ def resolve_initial_target(session: Session, target: ForwardTarget) -> tuple[For
     Return them with a copy of the target that limits later searches to their network, and to their Compose
     project or swarm service.
     """
-    if backends := find_replicas(session, target):
+    running = _list_running_attachments(session, target)
+    backends = _select_replicas(session, target, running)
+    if not backends and not target.network and (network := _find_project_network(target, running)):
+        target = replace(target, network=network)
+        backends = _select_replicas(session, target, running)
+    if backends:
         return replace(target, project=backends[0].project), backends
-    if not target.network and (network := _find_project_network(session, target)):
-        return resolve_initial_target(session, replace(target, network=network))
     may_ask = session.each(session.hosts, lambda host: _can_query_engine(session, host)).all()
     hosts = [host for host in may_ask if may_ask[host]]
     listed = session.each(hosts, lambda host: list_host_containers(session.hosts[host].engine, host))
@@ -191,7 +205,7 @@ def resolve_initial_target(session: Session, target: ForwardTarget) -> tuple[For
         return resolve_initial_target(session, replace(target, name=chosen.name, host=chosen.host))
     container = inspect_container(session.hosts[chosen.host].engine, chosen.host, chosen.id)
     networks = [endpoint.network for endpoint in container.endpoints]
-    message = f"container {chosen.name} is not on network {target.network or session.fleet.network.name}"
+    message = f"container {chosen.name} is not on network {_get_network(session, target)}"
     if container.shares:
         hint = f"it uses the network of {container.shares}: give {container.shares}:{target.port}"
     else:
@@ -213,7 +227,7 @@ def _get_replica_group(attachment: Attachment) -> str:
 
 
 def _find_services_by_alias(
-    session: Session, alias: str, attachments_by_host: Mapping[str, Sequence[Attachment]]
+    session: Session, alias: str, attachments_by_host: Attachments
 ) -> set[tuple[str, str]]:
     """Return (service name, network id) for the swarm services with this alias. Only managers know them."""
     if not any(item.swarm_service for host_result in attachments_by_host.values() for item in host_result):
