@@ -8,7 +8,7 @@ import os
 import stat
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,6 +19,7 @@ from overweave.agent.model.shipping import (
 )
 from overweave.agent.project.frames import CHUNK_BYTES
 from overweave.core.files import get_state_folder
+from overweave.core.frozen import frozen
 from overweave.inventory.compose.text import ComposeError, LimitExceeded, read_project_file
 
 from .dockerignore import IgnoreFile, Matches
@@ -30,12 +31,9 @@ INVENTORY = "inventory/overweave.yml"
 """`up` may write it into the project's folder, which must not count as a change."""
 
 
-@dataclass(slots=True)
+@frozen
 class LocalFile:
-    """A file, folder or link to be shipped. Without a ``group``, it gets that of the host's Docker.
-
-    Nothing changes an instance. It is not frozen only because a large tree would take longer to list.
-    """
+    """A file, folder or link to be shipped. Without a ``group``, it gets that of the host's Docker."""
 
     source: Path | str | bytes = field(repr=False)
     signature: str = field(repr=False)
