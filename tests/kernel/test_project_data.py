@@ -9,7 +9,7 @@ from tests.kernel.project_fleet.history import write_project
 from overweave.agent.project.frames import DATA
 from overweave.core.errors import Interrupted, OverweaveError
 from overweave.projects.data.listing import plan_pruning
-from overweave.projects.facts import find_placement, survey_fleet
+from overweave.projects.survey.facts import find_placement, survey_fleet
 
 pytestmark = pytest.mark.kernel
 

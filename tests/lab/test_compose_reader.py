@@ -12,8 +12,8 @@ from tests.unit.inventory.test_compose import CASES, MAIN, OVERRIDE, TIED, write
 from overweave.agent.model.placement import make_empty_record
 from overweave.inventory.compose.read import read_project
 from overweave.lab.image import ensure_engine_image
-from overweave.projects.read import read_bundle
-from overweave.projects.shipment import choose_folder, pack_services
+from overweave.projects.planning.shipment import choose_folder, pack_services
+from overweave.projects.reading.read import read_bundle
 
 pytestmark = pytest.mark.lab
 

@@ -11,7 +11,7 @@ from tests.lab.private_registry import Registry
 from tests.lab.projects import BUILDX, OTHER_COMPOSE, create_project_bed
 from tests.lab.twins import Twins
 
-from overweave.projects.local_files import FileScanner
+from overweave.projects.reading.local_files import FileScanner
 
 pytestmark = pytest.mark.lab
 

@@ -37,7 +37,7 @@ MAX_MODULES_PER_FOLDER = 30
 
 THIRD_PARTY_IMPORTERS = {
     "paramiko": ("remote/ssh/", "remote/clients/"),
-    "docker": ("remote/clients/", "projects/local_files"),
+    "docker": ("remote/clients/", "projects/reading/local_files"),
     "consul": ("backends/cluster_store/clients/",),
     "requests": ("remote/clients/", "backends/cluster_store/clients/"),
     "urllib3": ("remote/clients/",),

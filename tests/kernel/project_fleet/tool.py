@@ -12,12 +12,12 @@ from overweave.core.waiting import SystemClock
 from overweave.inventory.compose.read import read_project
 from overweave.inventory.load import parse_fleet
 from overweave.overlay.session import Session
-from overweave.projects.down import plan_down
-from overweave.projects.facts import survey_fleet
-from overweave.projects.placement import parse_places
-from overweave.projects.plan import UpOptions
-from overweave.projects.read import read_bundle
-from overweave.projects.up import plan_up
+from overweave.projects.change.up import plan_up
+from overweave.projects.daily.down import plan_down
+from overweave.projects.planning.placement import parse_places
+from overweave.projects.planning.plan import UpOptions
+from overweave.projects.reading.read import read_bundle
+from overweave.projects.survey.facts import survey_fleet
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps.context import StepContext
 
@@ -98,7 +98,7 @@ def iter_rollback_plans(hosts):
 
 def list_abandoned_services(hosts, name):
     """Return the services whose containers `add-host` removes from a host that returns."""
-    from overweave.projects.facts import find_placement
+    from overweave.projects.survey.facts import find_placement
 
     placements = map(find_placement, survey_fleet(open_session(hosts))[0].values())
     return [service for found in placements for service, lost in found["abandoned"].items() if name in lost]

@@ -10,12 +10,12 @@ from tests.unit.projects.test_up_plan import make_host, read_files
 from overweave.agent.model.releases import Version, make_empty_history
 from overweave.agent.runtime import serving
 from overweave.core.errors import Refused, UsageError
-from overweave.projects.local_files import SavedFiles
-from overweave.projects.options import UpOptions
-from overweave.projects.plan import FileChanges, ProjectPlanner, Surroundings
-from overweave.projects.read import Reading, read_bundle
+from overweave.projects.change.options import UpOptions
+from overweave.projects.planning.plan import FileChanges, ProjectPlanner, Surroundings
+from overweave.projects.planning.strategy import choose_strategy
+from overweave.projects.reading.local_files import SavedFiles
+from overweave.projects.reading.read import Reading, read_bundle
 from overweave.projects.releases.history import Author, add_release, choose_target
-from overweave.projects.strategy import choose_strategy
 
 CHECK = "healthcheck: {test: x}"
 FIRST = "deploy: {update_config: {order: start-first}}"

@@ -10,13 +10,13 @@ from overweave.cli.shell.habits import translate_compose_words
 from overweave.core.errors import Refused, UsageError
 from overweave.inventory.load import parse_fleet
 from overweave.projects.data.choices import Choices
-from overweave.projects.facts import HostState, find_placement
-from overweave.projects.local_files import MAX_BYTES
-from overweave.projects.obstacles import find_name_clashes
-from overweave.projects.placement import parse_places, place_services
-from overweave.projects.plan import FileChanges, ProjectPlanner, Surroundings, UpOptions
-from overweave.projects.read import Reading, read_bundle
-from overweave.projects.shipment import choose_folder, pack_builds, pack_services
+from overweave.projects.planning.obstacles import find_name_clashes
+from overweave.projects.planning.placement import parse_places, place_services
+from overweave.projects.planning.plan import FileChanges, ProjectPlanner, Surroundings, UpOptions
+from overweave.projects.planning.shipment import choose_folder, pack_builds, pack_services
+from overweave.projects.reading.local_files import MAX_BYTES
+from overweave.projects.reading.read import Reading, read_bundle
+from overweave.projects.survey.facts import HostState, find_placement
 from overweave.remote.facts.fleet import FleetFacts
 
 FOLDER = "/srv/overweave/myshop"

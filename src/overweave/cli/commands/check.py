@@ -21,7 +21,7 @@ from overweave.core.not_asked import UnreachableHosts
 from overweave.overlay.check.run import run_check
 from overweave.overlay.check.verdict import CheckVerdict
 from overweave.overlay.proof.matrix import Matrix
-from overweave.projects.check import check_placements
+from overweave.projects.check.placements import check_placements
 
 CHECK_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
 

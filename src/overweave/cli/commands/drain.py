@@ -30,14 +30,14 @@ from overweave.inventory.yaml_text import find_key_line
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.check.run import check_projects
 from overweave.overlay.gather import gather_facts
-from overweave.projects.check import check_placements
+from overweave.projects.change.options import DRAIN_SECONDS, UpOptions
+from overweave.projects.change.up import UpPlan
+from overweave.projects.check.placements import check_placements
 from overweave.projects.data.choices import Choices
 from overweave.projects.data.rules import Answer
-from overweave.projects.facts import survey_fleet
 from overweave.projects.hosts import drain as draining
-from overweave.projects.options import DRAIN_SECONDS, UpOptions
-from overweave.projects.placement import Wishes
-from overweave.projects.up import UpPlan
+from overweave.projects.planning.placement import Wishes
+from overweave.projects.survey.facts import survey_fleet
 from overweave.remote.steps import Plan, make_plan
 
 

@@ -306,7 +306,11 @@ def preflight(c: FleetContext, options: Options = PLAN_OPTIONS, compose: list[st
         projects = run.read_projects(compose)
         result, facts = run.gather(deploy.run_preflight, replace_network=options.replace_network)
         if projects:
-            from overweave.projects.compose_program import check_builders, check_compose, gather_compose
+            from overweave.projects.survey.compose_program import (
+                check_builders,
+                check_compose,
+                gather_compose,
+            )
 
             programs, installs = run.gather(gather_compose), options.install_docker
             found = check_compose(programs, Severity.WARNING, installs=installs)

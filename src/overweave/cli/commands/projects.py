@@ -35,7 +35,7 @@ from overweave.core.errors import OverweaveError, Refused, UsageError
 from overweave.core.grouping import group_by_key
 from overweave.core.protocols import Activity
 from overweave.core.wording import format_count
-from overweave.projects.console import run_in_container, stream_logs
+from overweave.projects.daily.console import run_in_container, stream_logs
 from overweave.remote.steps import make_plan
 
 
@@ -293,7 +293,7 @@ def down(
     from overweave.networks.declared.selection import NetworkSelection
     from overweave.overlay.changes import apply_plan
     from overweave.overlay.gather import gather_facts
-    from overweave.projects.down import list_absent_hosts, plan_down
+    from overweave.projects.daily.down import list_absent_hosts, plan_down
 
     with start_run(c, options, skip_unreachable=True) as run:
         session, projects = (

@@ -18,7 +18,7 @@ from overweave.cli.report.projects import placements_to_json, summarize_placemen
 from overweave.cli.report.releases import releases_to_json, render_releases
 from overweave.cli.report.serialise import build_json_report
 from overweave.core.errors import OverweaveError, UsageError
-from overweave.projects.options import DRAIN_SECONDS, UpOptions
+from overweave.projects.change.options import DRAIN_SECONDS, UpOptions
 from overweave.projects.releases.history import choose_target, compare_versions, find_history
 from overweave.remote.steps import Stage, make_plan
 
@@ -82,7 +82,7 @@ def rollback(
     from overweave.overlay.changes import apply_plan
     from overweave.overlay.check.run import check_projects
     from overweave.overlay.gather import gather_facts
-    from overweave.projects.check import check_placements
+    from overweave.projects.check.placements import check_placements
     from overweave.projects.releases.rollback import iter_return_plans, list_stateful, undo_releases
 
     with start_run(c, options) as run:

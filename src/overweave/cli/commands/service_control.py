@@ -30,10 +30,10 @@ from overweave.core.errors import Refused, UsageError
 from overweave.core.grouping import group_by_key
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.gather import gather_facts
-from overweave.projects.console import run_in_container
-from overweave.projects.control import plan_start, plan_stop
-from overweave.projects.facts import States
-from overweave.projects.file_copies import copy_into_containers, copy_out_of_container
+from overweave.projects.daily.console import run_in_container
+from overweave.projects.daily.control import plan_start, plan_stop
+from overweave.projects.daily.file_copies import copy_into_containers, copy_out_of_container
+from overweave.projects.survey.facts import States
 from overweave.remote.steps import Stage, make_plan
 
 OPTIONS = ROTATING.plus("yes")

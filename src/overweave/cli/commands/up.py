@@ -47,17 +47,17 @@ from overweave.core.model import Fleet
 from overweave.core.protocols import Activity
 from overweave.core.wording import format_count
 from overweave.inventory.compose.read import read_project_name, require_distinct_projects
-from overweave.projects.options import DRAIN_SECONDS, UpOptions
-from overweave.projects.placement import find_service, parse_places, parse_socket_users
-from overweave.projects.read import Reading, read_bundle
-from overweave.projects.steps import ServiceStep
+from overweave.projects.change.options import DRAIN_SECONDS, UpOptions
+from overweave.projects.planning.placement import find_service, parse_places, parse_socket_users
+from overweave.projects.reading.read import Reading, read_bundle
+from overweave.projects.steps.services import ServiceStep
 from overweave.remote.steps import Plan
 from overweave.remote.steps.packages import list_docker_install_hosts
 
 from .overlay import PLAN_OPTIONS, asking
 
 if TYPE_CHECKING:
-    from overweave.projects.up import UpPlan
+    from overweave.projects.change.up import UpPlan
 
 
 UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes", "skip_unreachable")
@@ -181,16 +181,16 @@ def up(
         for name in (name for name in given if {*listed.get(name, given[name])} != {*given[name]}):
             progress("", f"warning: the inventory places {name} elsewhere, and the next run goes by that")
         wishes[bundle.name] = {**listed, **given}
-    with start_run(c, options, progress, imports=["overweave.projects.up"]) as run:
+    with start_run(c, options, progress, imports=["overweave.projects.change.up"]) as run:
         from overweave.cli.report.check import check_data, check_text
         from overweave.hosts.deployment import preview_further_networks
         from overweave.overlay import deploy
         from overweave.overlay.check.run import check_projects
         from overweave.overlay.probing.check_agents import CheckAgents
-        from overweave.projects.check import check_placements, confirm_outcomes
+        from overweave.projects.change.up import find_faults_below, plan_up, run_up
+        from overweave.projects.check.placements import check_placements, confirm_outcomes
         from overweave.projects.hosts.remaining import leave_out_absent
         from overweave.projects.releases.rollback import undo_releases
-        from overweave.projects.up import find_faults_below, plan_up, run_up
 
         session, summaries = run.session, run.note_projects(tuple(bundle.summary for bundle in bundles))
         names = [bundle.name for bundle in bundles]

@@ -17,9 +17,9 @@ from overweave.core.wording import join_first_items, split_comma_list
 from overweave.projects.data.choices import Choices
 from overweave.projects.data.rules import Answer
 from overweave.projects.data.stranded import Stranded
-from overweave.projects.model import Bundle
-from overweave.projects.placement import Wishes, find_service
-from overweave.projects.shipment import contains_path
+from overweave.projects.planning.placement import Wishes, find_service
+from overweave.projects.planning.shipment import contains_path
+from overweave.projects.reading.model import Bundle
 
 DATA_HELP = {
     "move-data": "stop this service if it changes its host or its volume, and copy its data; the source "

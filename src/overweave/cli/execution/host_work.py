@@ -15,7 +15,7 @@ from overweave.core.protocols import Activity
 from overweave.core.waiting import SystemClock, wait_until
 from overweave.overlay.gather import await_engines, gather_facts
 from overweave.overlay.session import connect
-from overweave.projects.console import run_in_container
+from overweave.projects.daily.console import run_in_container
 
 from .executor import FleetContext
 from .options import CHANGING, HOSTS

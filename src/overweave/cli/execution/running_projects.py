@@ -19,7 +19,7 @@ from overweave.core.errors import FleetError, Refused, UsageError
 from overweave.core.model import Fleet
 from overweave.core.wording import join_first_items
 from overweave.inventory.compose.read import read_project_name
-from overweave.projects.facts import States, find_placement, survey_fleet
+from overweave.projects.survey.facts import States, find_placement, survey_fleet
 
 COMMAND_HELP = {
     "on": "the host, if the service runs on several (default: the first)",

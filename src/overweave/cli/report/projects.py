@@ -13,16 +13,16 @@ from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line, to_safe_text
 from overweave.core.wording import format_count, join_first_items
-from overweave.projects.changes import FILE_STATES, UNCHANGED, Outcomes
-from overweave.projects.facts import States, find_differing_replicas, find_placement
-from overweave.projects.strategy import find_obstacle
+from overweave.projects.planning.outcomes import FILE_STATES, UNCHANGED, Outcomes
+from overweave.projects.planning.strategy import find_obstacle
+from overweave.projects.survey.facts import States, find_differing_replicas, find_placement
 
 from .serialise import JsonObject
 from .terminal import HangingLine, create_plain_table, summarize
 from .truncation import MAX_HOSTS_LENGTH, summarize_hosts
 
 if TYPE_CHECKING:
-    from overweave.projects.plan import ProjectPlan
+    from overweave.projects.planning.plan import ProjectPlan
 
 MAX_PLACEMENT_LINES, MAX_NOTE_LENGTH, MAX_SERVICE_NAMES = 6, 600, 12
 STYLE_CODES = re.compile(r"\x1b\[[0-9;]*[mK]")

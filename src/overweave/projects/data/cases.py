@@ -9,8 +9,8 @@ from typing import NamedTuple
 from overweave.agent.model.placement import ARRIVED, PARTIAL, UNTOUCHED, is_anonymous, is_host_path, is_within
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
-from overweave.projects.facts import States, find_placement
-from overweave.projects.model import Bundle, Storage
+from overweave.projects.reading.model import Bundle, Storage
+from overweave.projects.survey.facts import States, find_placement
 
 from .copies import VALID_STATES, Copy, State, find_copies
 from .memory import Places, find_unused_copies, make_place, split_anonymous_key

@@ -6,7 +6,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from overweave.agent.model.placement import LEFT, PARTIAL, TOUCHED, DataPlace
-from overweave.projects.facts import DataState, States
+from overweave.projects.survey.facts import DataState, States
 
 WIPED = "is gone, and so are the project's records"
 

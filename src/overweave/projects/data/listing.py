@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from overweave.agent.model.placement import ARRIVED, PARTIAL, DataPlace, is_host_path
 from overweave.overlay.session import Session
-from overweave.projects.facts import DataState, HostState, States
-from overweave.projects.remote import RemoteProject
+from overweave.projects.survey.facts import DataState, HostState, States
+from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.base.parsing import translate_parse_errors
 from overweave.remote.steps import Plan, Stage, make_plan
 

@@ -16,8 +16,8 @@ from overweave.agent.model.placement import (
     is_anonymous,
     is_host_path,
 )
-from overweave.projects.facts import HostState, States, find_placement
-from overweave.projects.model import Storage
+from overweave.projects.reading.model import Storage
+from overweave.projects.survey.facts import HostState, States, find_placement
 
 Places = dict[str, DataPlace]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from overweave.agent.model.placement import is_host_path
-from overweave.projects.facts import States, find_placement
-from overweave.projects.model import Bundle
+from overweave.projects.reading.model import Bundle
+from overweave.projects.survey.facts import States, find_placement
 
 from .cases import Namesake
 

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from overweave.agent.model.placement import LEFT, is_anonymous, make_volume_name
 from overweave.core.errors import Refused, raise_refusals
-from overweave.projects.facts import States
-from overweave.projects.model import Bundle, Storage
+from overweave.projects.reading.model import Bundle, Storage
+from overweave.projects.survey.facts import States
 
 from .cases import Case, CaseFinder, Namesake
 from .choices import Choices

@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
 from overweave.agent.project.state import LABEL
 from overweave.core.grouping import group_by_key
-from overweave.projects.facts import States
-from overweave.projects.model import Bundle
-from overweave.projects.steps import RemoveServices, StopServices
+from overweave.projects.reading.model import Bundle
+from overweave.projects.steps.services import RemoveServices, StopServices
+from overweave.projects.survey.facts import States
 from overweave.remote.steps import Stage, Step
 
 from .plan import DataPlan, Move

@@ -11,8 +11,8 @@ from overweave.agent.model.placement import OWN, Placement, is_anonymous
 from overweave.agent.project.frames import ANSWER, NEED
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
-from overweave.projects.facts import survey_host
-from overweave.projects.steps import ProjectStep, explain_failure
+from overweave.projects.steps.services import ProjectStep, explain_failure
+from overweave.projects.survey.facts import survey_host
 from overweave.remote.steps.context import StepContext
 
 from .copies import describe_data

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from overweave.projects.steps import AwaitServices, StartServices, StopServices
+from overweave.projects.steps.services import AwaitServices, StartServices, StopServices
 from overweave.remote.steps import Step
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 
 from overweave.core.frozen import frozen
-from overweave.projects.remote import RemoteProject
-from overweave.projects.steps import ProjectStep, RecordPlacement
+from overweave.projects.steps.services import ProjectStep, RecordPlacement
+from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, make_plan
 from overweave.remote.steps.context import StepContext

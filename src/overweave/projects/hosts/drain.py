@@ -12,15 +12,15 @@ from overweave.agent.model.placement import Drain
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.overlay.session import Session
-from overweave.projects.facts import States, find_placement
-from overweave.projects.options import UpOptions
-from overweave.projects.placement import Wishes
+from overweave.projects.change.options import UpOptions
+from overweave.projects.change.up import UpPlan
+from overweave.projects.planning.placement import Wishes
 from overweave.projects.releases.history import Target, find_history
 from overweave.projects.releases.rollback import iter_return_plans, survey_project
 from overweave.projects.releases.stages import plan_first_release
-from overweave.projects.remote import RemoteProject
-from overweave.projects.steps import ProjectStep
-from overweave.projects.up import UpPlan
+from overweave.projects.steps.services import ProjectStep
+from overweave.projects.survey.facts import States, find_placement
+from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Plan, Stage, make_plan
 from overweave.remote.steps.context import StepContext
 

@@ -9,9 +9,9 @@ from overweave.agent.model.placement import make_empty_record
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import Refused
 from overweave.overlay.session import Session
-from overweave.projects.model import Bundle
-from overweave.projects.placement import Wishes
-from overweave.projects.read import Reading, read_bundle
+from overweave.projects.planning.placement import Wishes
+from overweave.projects.reading.model import Bundle
+from overweave.projects.reading.read import Reading, read_bundle
 
 from .skipping import list_absent_services
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from overweave.agent.model.placement import Placement
-from overweave.projects.facts import States
-from overweave.projects.model import Bundle
+from overweave.projects.reading.model import Bundle
+from overweave.projects.survey.facts import States
 
 Hosts = Mapping[str, Sequence[str]]
 """Hosts by service."""

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from overweave.agent.model.needs import HostImage
-from overweave.projects.facts import States
-from overweave.projects.model import Bundle, PullPolicy
+from overweave.projects.reading.model import Bundle, PullPolicy
+from overweave.projects.survey.facts import States
 
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "i386": "386", "armhf": "arm", "armel": "arm"}
 

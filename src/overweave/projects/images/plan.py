@@ -14,9 +14,9 @@ from overweave.agent.model.releases import Version, make_release_tag
 from overweave.core.errors import Refused
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Images
-from overweave.projects.facts import States
-from overweave.projects.model import Build, Bundle, PullPolicy
-from overweave.projects.shipment import pack_builds
+from overweave.projects.planning.shipment import pack_builds
+from overweave.projects.reading.model import Build, Bundle, PullPolicy
+from overweave.projects.survey.facts import States
 from overweave.remote.steps import Stage, Step
 
 from .needs import Need, list_needs

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from overweave.agent.model.needs import HostImage
 from overweave.core.image_names import normalise_image_name
-from overweave.projects.facts import HostState, States, find_placement
+from overweave.projects.survey.facts import HostState, States, find_placement
 
 from .needs import Need
 

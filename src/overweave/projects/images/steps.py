@@ -9,9 +9,9 @@ from overweave.agent.project.frames import ANSWER
 from overweave.core.errors import ConnectionProblem, Interrupted, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.projects.model import Build
-from overweave.projects.shipment import Shipment
-from overweave.projects.steps import ProjectStep, explain_failure
+from overweave.projects.planning.shipment import Shipment
+from overweave.projects.reading.model import Build
+from overweave.projects.steps.services import ProjectStep, explain_failure
 from overweave.remote.steps.base import no_undo
 from overweave.remote.steps.context import StepContext
 from overweave.remote.steps.engine import ProvideImage

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from overweave.agent.model.releases import History, Release, Version
 from overweave.core.errors import Refused
-from overweave.projects.facts import States, find_placement
+from overweave.projects.survey.facts import States, find_placement
 
 PARTS = {"images": "image", "settings": "settings", "files": "files"}
 

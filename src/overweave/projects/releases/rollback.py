@@ -12,11 +12,11 @@ from overweave.core.grouping import group_by_key
 from overweave.core.protocols import Activity
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.session import Session
-from overweave.projects.facts import States, find_placement, group_by_project, survey_host
-from overweave.projects.options import UpOptions
-from overweave.projects.placement import Wishes
-from overweave.projects.plan import ProjectPlan
-from overweave.projects.up import UpPlan, plan_up
+from overweave.projects.change.options import UpOptions
+from overweave.projects.change.up import UpPlan, plan_up
+from overweave.projects.planning.placement import Wishes
+from overweave.projects.planning.plan import ProjectPlan
+from overweave.projects.survey.facts import States, find_placement, group_by_project, survey_host
 
 from .history import Target, compare_versions, find_history
 from .saved import read_saved_bundle

@@ -17,11 +17,11 @@ from overweave.core.compose import ComposeSource
 from overweave.core.errors import Refused
 from overweave.inventory.compose.variables import iter_assignments, read_variables
 from overweave.overlay.session import Session
-from overweave.projects.local_files import MAX_BYTES, SavedFiles
-from overweave.projects.model import ENV_FILE, OVERRIDE_FILE, RENAMED, Bundle
-from overweave.projects.read import Reading, read_bundle
-from overweave.projects.remote import RemoteProject
-from overweave.projects.variables import PLACEHOLDER, quote_value
+from overweave.projects.reading.local_files import MAX_BYTES, SavedFiles
+from overweave.projects.reading.model import ENV_FILE, OVERRIDE_FILE, RENAMED, Bundle
+from overweave.projects.reading.read import Reading, read_bundle
+from overweave.projects.reading.variables import PLACEHOLDER, quote_value
+from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.base.parsing import translate_parse_errors
 
 ORIGINALS = {renamed: name for name, renamed in RENAMED.items()}

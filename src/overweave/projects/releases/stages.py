@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from overweave.projects.changes import find_last_deployment
-from overweave.projects.facts import States, find_placement
-from overweave.projects.model import Bundle
-from overweave.projects.options import UpOptions
-from overweave.projects.remote import RemoteProject
+from overweave.projects.change.options import UpOptions
+from overweave.projects.planning.outcomes import find_last_deployment
+from overweave.projects.reading.model import Bundle
+from overweave.projects.survey.facts import States, find_placement
+from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
 
 from .history import Author, find_history, is_whole

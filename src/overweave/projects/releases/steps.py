@@ -11,7 +11,7 @@ from typing import Any
 from overweave.agent.model.releases import History, Version
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.projects.steps import ProjectStep
+from overweave.projects.steps.services import ProjectStep
 from overweave.remote.steps.context import StepContext
 
 from .history import Author, Target, add_release

@@ -11,9 +11,9 @@ from typing import Any
 
 from overweave.inventory.compose.normalize import is_true, resolve_path
 from overweave.inventory.compose.text import ComposeError, read_project_file
+from overweave.projects.images.names import IMAGE_NAME, ImageNames
 
 from .dockerfile import Dockerfile, parse_dockerfile
-from .images.names import IMAGE_NAME, ImageNames
 from .local_files import FileScanner, Tree, list_signatures, make_unreadable_error
 from .model import Build, PullPolicy
 from .variables import ProjectVariables

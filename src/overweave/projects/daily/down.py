@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.core.errors import Refused
+from overweave.projects.steps.services import RecordPlacement, RemoveProjectVolumes, RemoveServices
+from overweave.projects.survey.facts import States, find_placement
+from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
-
-from .facts import States, find_placement
-from .remote import RemoteProject
-from .steps import RecordPlacement, RemoveProjectVolumes, RemoveServices
 
 
 def list_absent_hosts(states: States) -> list[str]:

@@ -7,9 +7,8 @@ from dataclasses import field
 
 from overweave.core.frozen import frozen
 from overweave.core.model import Host
-
-from .data.choices import Choices
-from .releases.history import Target
+from overweave.projects.data.choices import Choices
+from overweave.projects.releases.history import Target
 
 DRAIN_SECONDS = 5.0
 

@@ -14,9 +14,9 @@ from overweave.core.compose import ComposeProject
 from overweave.core.frozen import frozen
 from overweave.inventory.compose.placement import Dependency
 from overweave.inventory.compose.text import ComposeError
+from overweave.projects.survey.remote import RemoteProject
 
 from .local_files import Tree
-from .remote import RemoteProject
 from .variables import ProjectVariables
 
 JOB_CONDITION, HEALTH_CONDITION = "service_completed_successfully", "service_healthy"

@@ -7,8 +7,7 @@ from shlex import quote
 
 from overweave.core.findings import Finding, warning
 from overweave.core.wording import join_first_items
-
-from .model import Bundle
+from overweave.projects.reading.model import Bundle
 
 Places = Mapping[str, Sequence[str]]
 

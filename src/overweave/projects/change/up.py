@@ -35,13 +35,26 @@ from overweave.overlay.interface.lookup import describe_control_plane
 from overweave.overlay.planning.abandoned import RemoveOldCopy
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
-from overweave.remote.apply.fleet_context import Done
-from overweave.remote.clients.image_archive import verify_archive
-from overweave.remote.facts.base.parsing import translate_parse_errors
-from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan, Stage, Step, make_plan
-
-from .compose_program import (
+from overweave.projects.data.cases import Namesake
+from overweave.projects.data.choices import Choices
+from overweave.projects.data.namesakes import find_namesake
+from overweave.projects.data.stranded import Stranded, find_stranded
+from overweave.projects.images.steps import BuildImages, CopyImage, PullServiceImage, UploadServiceImage
+from overweave.projects.planning.obstacles import (
+    check_gateway_ports,
+    describe_needs,
+    find_double_claims,
+    find_missing_networks,
+    find_name_clashes,
+    list_claims,
+)
+from overweave.projects.planning.placement import Wishes
+from overweave.projects.planning.plan import FileChanges, ProjectPlan, ProjectPlanner, Surroundings
+from overweave.projects.planning.proxies import check_planned_proxies, give_fleet_socket, require_fleet_socket
+from overweave.projects.planning.shipment import choose_folder
+from overweave.projects.reading.model import RENAMED, Bundle
+from overweave.projects.releases.history import Target
+from overweave.projects.survey.compose_program import (
     MIN_VERSION,
     HostCompose,
     InstallBuildx,
@@ -50,28 +63,15 @@ from .compose_program import (
     check_compose,
     gather_compose,
 )
-from .data.cases import Namesake
-from .data.choices import Choices
-from .data.namesakes import find_namesake
-from .data.stranded import Stranded, find_stranded
-from .facts import HostState, States, find_placement, group_by_project, survey_host
-from .images.steps import BuildImages, CopyImage, PullServiceImage, UploadServiceImage
-from .model import RENAMED, Bundle
-from .obstacles import (
-    check_gateway_ports,
-    describe_needs,
-    find_double_claims,
-    find_missing_networks,
-    find_name_clashes,
-    list_claims,
-)
+from overweave.projects.survey.facts import HostState, States, find_placement, group_by_project, survey_host
+from overweave.projects.survey.remote import NoPython, drop_started_program, start_programs
+from overweave.remote.apply.fleet_context import Done
+from overweave.remote.clients.image_archive import verify_archive
+from overweave.remote.facts.base.parsing import translate_parse_errors
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.steps import Plan, Stage, Step, make_plan
+
 from .options import UpOptions
-from .placement import Wishes
-from .plan import FileChanges, ProjectPlan, ProjectPlanner, Surroundings
-from .proxies import check_planned_proxies, give_fleet_socket, require_fleet_socket
-from .releases.history import Target
-from .remote import NoPython, drop_started_program, start_programs
-from .shipment import choose_folder
 
 
 @frozen

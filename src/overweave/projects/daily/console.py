@@ -14,8 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from overweave.agent.project.frames import ANSWER, CHUNK_BYTES, DATA, END, RESIZE
 from overweave.core.errors import OverweaveError
 from overweave.overlay.session import Session
-
-from .remote import RemoteProject, Request
+from overweave.projects.survey.remote import RemoteProject, Request
 
 
 def stream_logs(

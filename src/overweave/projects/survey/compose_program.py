@@ -11,13 +11,12 @@ from overweave.core.findings import Finding, Severity
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.overlay.session import Session
+from overweave.projects.reading.model import Build
 from overweave.remote.facts.base.question import ask_all, define_question
 from overweave.remote.packages import INSTALL_BUILDX, INSTALL_COMPOSE, manager_question
 from overweave.remote.steps.base import no_undo
 from overweave.remote.steps.context import StepContext
 from overweave.remote.steps.packages import PackageStep
-
-from .model import Build
 
 MIN_VERSION = (2, 24, 4)
 """The first with ``!override``."""

@@ -6,12 +6,11 @@ from collections.abc import Collection, Iterator
 
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
+from overweave.projects.steps.services import ServiceStep, StopServices
+from overweave.projects.survey.facts import States, find_placement
+from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
 from overweave.remote.steps.context import StepContext
-
-from .facts import States, find_placement
-from .remote import RemoteProject
-from .steps import ServiceStep, StopServices
 
 WHY = "you have said so"
 

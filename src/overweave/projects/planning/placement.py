@@ -11,11 +11,10 @@ from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
 from overweave.core.wording import join_first_items, split_comma_list
 from overweave.inventory.hosts_option import parse_host
-
-from .data.choices import Choices
-from .data.memory import find_unused_copies, recall_places
-from .facts import States, find_placement
-from .model import Bundle
+from overweave.projects.data.choices import Choices
+from overweave.projects.data.memory import find_unused_copies, recall_places
+from overweave.projects.reading.model import Bundle
+from overweave.projects.survey.facts import States, find_placement
 
 Wishes = Mapping[str, Sequence[str]]
 """The hosts that the user names, by service."""

@@ -11,10 +11,9 @@ from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Finding, Severity
 from overweave.core.model import Fleet, Monitor
 from overweave.overlay.doctor.proxies import Located, find_proxy_problems, list_running
+from overweave.projects.reading.model import Bundle
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.fleet import FleetFacts
-
-from .model import Bundle
 
 
 def give_fleet_socket(bundle: Bundle, recorded: Iterable[str]) -> Bundle:

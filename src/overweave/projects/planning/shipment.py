@@ -24,10 +24,17 @@ from overweave.agent.model.shipping import (
 )
 from overweave.core.errors import Refused
 from overweave.core.image_names import normalise_image_name
-
-from .facts import HostState
-from .local_files import LocalFile, Tree
-from .model import ENV_FILE, GUARD_FILE, OVERRIDE_FILE, RENAMED, Build, Bundle, Mount
+from overweave.projects.reading.local_files import LocalFile, Tree
+from overweave.projects.reading.model import (
+    ENV_FILE,
+    GUARD_FILE,
+    OVERRIDE_FILE,
+    RENAMED,
+    Build,
+    Bundle,
+    Mount,
+)
+from overweave.projects.survey.facts import HostState
 
 HEADER = "# Written by `overweave up`, so that Compose runs only this host's services.\n"
 GUARD = "x-overweave: ${OVERWEAVE_GUARD:?run Compose in the project folder itself, and without --env-file}\n"

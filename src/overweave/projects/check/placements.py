@@ -23,9 +23,9 @@ from overweave.overlay.interface.lookup import describe_control_plane
 from overweave.overlay.session import Session
 
 if TYPE_CHECKING:
-    from .changes import Outcomes
-    from .facts import States
-    from .plan import ProjectPlan
+    from overweave.projects.planning.outcomes import Outcomes
+    from overweave.projects.planning.plan import ProjectPlan
+    from overweave.projects.survey.facts import States
 
 HAS_RECORDS = query("test", "-d", STATE_FOLDER)
 
@@ -40,7 +40,7 @@ def check_placements(
     ):
         return []
     # Imported late: a fleet without projects does not wait for it.
-    from .facts import find_differing_replicas, find_placement, survey_fleet
+    from overweave.projects.survey.facts import find_differing_replicas, find_placement, survey_fleet
 
     projects, errors = survey_fleet(session)
     findings = [
@@ -93,8 +93,8 @@ def check_placements(
 def confirm_outcomes(session: Session, project: ProjectPlan) -> Outcomes:
     """Return what an applied plan has done to the services. One that kept its containers is unchanged, as
     after a pull or a build that gave the same image."""
-    from .changes import OUTCOMES, UNCHANGED
-    from .facts import survey_fleet
+    from overweave.projects.planning.outcomes import OUTCOMES, UNCHANGED
+    from overweave.projects.survey.facts import survey_fleet
 
     outcomes = {outcome: [*project.outcomes.get(outcome, ())] for outcome in OUTCOMES}
     states = survey_fleet(session)[0].get(project.name, {}) if outcomes["updated"] else {}
@@ -110,7 +110,7 @@ def _list_ids(states: States, service: str) -> set[str]:
 
 
 def _find_unfinished(project: str, states: States, ignored: Container[tuple[str, str]]) -> Iterator[Finding]:
-    from .releases.history import find_history
+    from overweave.projects.releases.history import find_history
 
     history = find_history(states)
     begun = {*history["unfinished"], *(name for state in states.values() for name in state.record["journal"])}

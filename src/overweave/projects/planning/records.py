@@ -8,14 +8,13 @@ from typing import Any
 
 from overweave.agent.model.placement import ARRIVED, LEFT, OWN, CopyDetails, Placement, Started, is_replaced
 from overweave.core.grouping import group_by_key
+from overweave.projects.data.plan import DataPlan
+from overweave.projects.data.steps import LeaveData, RememberData
+from overweave.projects.hosts.skipping import find_abandoned_hosts, find_hosts_behind
+from overweave.projects.reading.model import JOB_CONDITION, Bundle
+from overweave.projects.steps.services import RecordPlacement
+from overweave.projects.survey.facts import HostState, States, find_placement
 from overweave.remote.steps import Stage
-
-from .data.plan import DataPlan
-from .data.steps import LeaveData, RememberData
-from .facts import HostState, States, find_placement
-from .hosts.skipping import find_abandoned_hosts, find_hosts_behind
-from .model import JOB_CONDITION, Bundle
-from .steps import RecordPlacement
 
 
 def make_placement(

@@ -13,12 +13,11 @@ from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, warning
 from overweave.core.printable import to_safe_line
 from overweave.overlay.interface.lookup import backend_of
+from overweave.projects.data.plan import DataPlan
+from overweave.projects.reading.model import Bundle
+from overweave.projects.survey.facts import States
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import abbreviate_names
-
-from .data.plan import DataPlan
-from .facts import States
-from .model import Bundle
 
 Places = Mapping[str, Sequence[str]]
 Pair = tuple[str, str]

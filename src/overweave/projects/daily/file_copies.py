@@ -15,8 +15,7 @@ from typing import IO
 from overweave.agent.project.frames import ANSWER, CHUNK_BYTES
 from overweave.core.errors import CommandFailed, UsageError
 from overweave.overlay.session import Session
-
-from .remote import RemoteProject
+from overweave.projects.survey.remote import RemoteProject
 
 STREAM = "-"
 """In place of a local path: a tar archive on standard input or output."""

@@ -8,9 +8,8 @@ from typing import Any, NamedTuple
 
 from overweave.inventory.compose.normalize import index_settings, is_true
 from overweave.inventory.compose.text import ComposeError, get_location
-
-from .facts import States
-from .model import JOB_CONDITION, Bundle, UpdateConfig
+from overweave.projects.reading.model import JOB_CONDITION, Bundle, UpdateConfig
+from overweave.projects.survey.facts import States
 
 START_FIRST, STOP_FIRST = "start-first", "stop-first"
 UNIT_SECONDS = {"us": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}

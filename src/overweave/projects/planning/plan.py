@@ -13,9 +13,30 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Images
 from overweave.overlay.doctor.proxies import Located
+from overweave.projects.change.options import UpOptions
+from overweave.projects.data.cases import Namesake
+from overweave.projects.data.choices import Choices
+from overweave.projects.data.plan import plan_data
+from overweave.projects.data.stages import list_stopping, plan_data_stages, plan_room_checks
+from overweave.projects.hosts.skipping import describe_abandonment, find_kept_hosts
+from overweave.projects.images.plan import ImagePlan, ImagePlanner
+from overweave.projects.reading.model import Build, Bundle
+from overweave.projects.releases.stages import plan_release_stages
+from overweave.projects.steps.services import (
+    CopyFiles,
+    DeleteUnusedFiles,
+    RemoveServices,
+    SettleUpdates,
+    StopServices,
+    VerifyProject,
+)
+from overweave.projects.survey.compose_program import FIRST_WITH_STABLE_HASH, HostCompose
+from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.steps import Plan, Stage, Step, abbreviate_names, make_plan
 
-from .changes import (
+from .differences import describe_differences, find_broken_calls
+from .obstacles import ObstacleFinder
+from .outcomes import (
     HostFiles,
     Outcomes,
     describe_other_deployer,
@@ -24,32 +45,11 @@ from .changes import (
     list_host_files,
     list_outcomes,
 )
-from .compose_program import FIRST_WITH_STABLE_HASH, HostCompose
-from .data.cases import Namesake
-from .data.choices import Choices
-from .data.plan import plan_data
-from .data.stages import list_stopping, plan_data_stages, plan_room_checks
-from .differences import describe_differences, find_broken_calls
-from .facts import States, find_placement
-from .hosts.skipping import describe_abandonment, find_kept_hosts
-from .images.plan import ImagePlan, ImagePlanner
-from .model import Build, Bundle
-from .obstacles import ObstacleFinder
-from .options import UpOptions
 from .placement import Place, Wishes, drop_drained, place_services
 from .proxies import foresee_containers
 from .records import make_placement, plan_records, plan_settlement
-from .releases.stages import plan_release_stages
 from .shipment import Shipment, pack_services, select_held
 from .starts import ADOPTED, StartPlanner, Starts
-from .steps import (
-    CopyFiles,
-    DeleteUnusedFiles,
-    RemoveServices,
-    SettleUpdates,
-    StopServices,
-    VerifyProject,
-)
 from .strategy import Strategy
 
 

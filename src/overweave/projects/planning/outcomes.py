@@ -11,10 +11,10 @@ from overweave.agent.model.placement import Deployment
 from overweave.agent.model.shipping import CONTROL, KEEP, LEFT_OVER, REPLACE, SET_ASIDE, list_scopes
 from overweave.core.grouping import group_by_key
 from overweave.core.wording import format_count
+from overweave.projects.data.copies import describe_path
+from overweave.projects.reading.model import JOB_CONDITION, Bundle
+from overweave.projects.survey.facts import States
 
-from .data.copies import describe_path
-from .facts import States
-from .model import JOB_CONDITION, Bundle
 from .shipment import Shipment
 from .starts import Starts
 

@@ -9,16 +9,16 @@ from functools import cached_property
 from overweave.agent.model.needs import AWAITED, JOB, SERVER
 from overweave.agent.model.placement import Deployment, Started, is_replaced
 from overweave.core.grouping import group_by_key
+from overweave.projects.change.options import UpOptions
+from overweave.projects.data.plan import DataPlan
+from overweave.projects.images.plan import ImagePlan
+from overweave.projects.reading.model import HEALTH_CONDITION, JOB_CONDITION, Bundle
+from overweave.projects.releases.history import find_history
+from overweave.projects.steps.services import AwaitServices, Pause, StartServices, list_container_ids
+from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.steps import Stage, Step
 
-from .data.plan import DataPlan
-from .facts import States, find_placement
-from .images.plan import ImagePlan
-from .model import HEALTH_CONDITION, JOB_CONDITION, Bundle
-from .options import UpOptions
 from .records import complete_started
-from .releases.history import find_history
-from .steps import AwaitServices, Pause, StartServices, list_container_ids
 from .strategy import Strategy, choose_strategy, find_obstacle
 
 ADOPTED = "is adopted"

@@ -20,10 +20,9 @@ from overweave.core.parallel import start_in_background
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Activity, CallRecord, Stream, Writer
 from overweave.overlay.session import Session
+from overweave.projects.reading.local_files import LocalFile
 from overweave.remote.agent import NO_PYTHON, start_program_stream
 from overweave.remote.steps.context import StepContext
-
-from .local_files import LocalFile
 
 MAX_FRAME_BYTES = 64 << 20
 PROGRESS_SECONDS = 2

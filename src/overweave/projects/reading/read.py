@@ -38,10 +38,12 @@ from overweave.inventory.compose.variables import (
     read_raw_variables,
     read_variables,
 )
+from overweave.projects.images.names import IMAGE_NAME, ImageNames, read_pull_policy
+from overweave.projects.planning.strategy import read_update_config
+from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.docker.engine import DATA_FOLDERS
 
 from .builds import Attachments, BuildReader, select_built_services
-from .images.names import IMAGE_NAME, ImageNames, read_pull_policy
 from .local_files import (
     FileScanner,
     LocalDatabase,
@@ -52,9 +54,7 @@ from .local_files import (
     open_digest_cache,
 )
 from .model import RENAMED, Bundle, Mount, Service, Storage
-from .remote import RemoteProject
 from .selection import add_dependencies, find_named
-from .strategy import read_update_config
 from .variables import ProjectVariables, pick_secrets
 
 ATTACHMENTS = ("secrets", "configs")

@@ -9,13 +9,12 @@ from dataclasses import field
 from overweave.agent.model.placement import Deployment, Started
 from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.frozen import frozen
+from overweave.projects.data.copies import describe_data
+from overweave.projects.planning.shipment import Shipment
+from overweave.projects.survey.facts import HostState, survey_host
+from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps.base import HostStep, abbreviate_names, no_undo
 from overweave.remote.steps.context import StepContext
-
-from .data.copies import describe_data
-from .facts import HostState, survey_host
-from .remote import RemoteProject
-from .shipment import Shipment
 
 RETRY_HINT = "nothing after it was touched. Correct the cause, and run the same command again"
 

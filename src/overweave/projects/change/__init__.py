@@ -1,0 +1,1 @@
+"""The one path of each change to a project: plan, ask, apply, undo, check."""

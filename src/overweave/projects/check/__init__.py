@@ -1,0 +1,1 @@
+"""Judges whether projects run as the hosts have recorded."""

@@ -1,0 +1,1 @@
+"""Turns a project and what the hosts have into a plan. Pure."""

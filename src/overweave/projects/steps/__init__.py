@@ -1,0 +1,1 @@
+"""The steps that plans of projects are made of."""

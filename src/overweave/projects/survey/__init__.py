@@ -1,0 +1,1 @@
+"""Asks the hosts what they have of projects."""
