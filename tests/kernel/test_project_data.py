@@ -326,3 +326,10 @@ def test_database_leaves_a_skipped_host_only_when_asked_and_is_remembered_there(
     assert read_placement(shop.a)["abandoned"] == {"db": ["c"]}, "the run has not seen it gone"
     shop.up()
     assert (read_placement(shop.a)["abandoned"], shop.list_databases()) == ({}, {"b": []})
+
+
+def test_rollback_of_a_renamed_service_starts_no_second_writer(shop):
+    write_project(shop.start().folder, "pg")
+    shop.up("--use-data=pg")
+    with pytest.raises(OverweaveError, match="db would write to the volume shop_data on c beside pg"):
+        list(tool.iter_rollback_plans(shop.hosts))

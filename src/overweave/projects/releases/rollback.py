@@ -58,8 +58,9 @@ def iter_return_plans(
     ]
     for number in needed:
         names, is_last = groups[number], number == needed[-1]
-        removed = {*target.removed} if is_last else set()
-        others = sorted({*placed, *target.versions} - {*names} - (removed - list_stateful(states)))
+        removed = {*target.removed} - list_stateful(states) if is_last else set()
+        # What the release lacks must count as gone from its files, or it could write beside its former self.
+        others = sorted({*placed, *target.versions} - {*names, *target.removed})
         places = {name: target.versions[name]["hosts"] for name in names if name not in placed}
         places |= {name: list(hosts) for name, hosts in wishes.items() if name in names}
         session.progress("", Activity(f"reading what the hosts have kept of {project}"))
