@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypedDict
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 ANY_ADDRESS = ("", "0.0.0.0", "::")  # noqa: S104
 JOB, AWAITED, SERVER = "job", "awaited", "server"
@@ -36,6 +39,24 @@ class Holder(NamedTuple):
     service: str = ""
 
 
+class Needs(TypedDict):
+    """What the services need of a host: free `Ports`, free containers' ``names``, and existing ``paths`` and
+    ``volumes``."""
+
+    ports: Sequence[tuple[str, int, int, str]]
+    paths: Sequence[str]
+    names: Sequence[str]
+    volumes: Sequence[str]
+
+
+class Inputs(TypedDict):
+    """What goes into `Started.inputs`: the host's own files that a service reads, and the images that it
+    mounts."""
+
+    paths: Sequence[str]
+    images: Sequence[str]
+
+
 class HostImage(NamedTuple):
     """An image on a host; all fields are empty if the host lacks it.
 
@@ -52,3 +73,24 @@ class HostImage(NamedTuple):
     @property
     def architecture(self) -> str:
         return self.content.partition(":")[0]
+
+
+class ImageDescription(TypedDict):
+    """What another host needs to find an image, or to tell that it has got it. ``content`` is as in
+    `HostImage`, and ``references`` are its names with a registry's digest."""
+
+    id: str
+    content: str
+    layers: list[str]
+    platform: str
+    references: list[str]
+
+
+class BuildOrder(TypedDict):
+    """The build of one service. ``digest`` is that of its sources, and ``pull`` renews its ``bases``."""
+
+    service: str
+    images: Sequence[str]
+    digest: str
+    bases: Sequence[str]
+    pull: bool

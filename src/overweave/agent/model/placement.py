@@ -151,6 +151,19 @@ class ProjectRecord(TypedDict):
     deployed: Deployment
 
 
+class RecordFields(TypedDict, total=False):
+    """The fields of a `ProjectRecord` that the tool sets."""
+
+    placement: Placement
+    host: str
+    folder: str
+    pins: dict[str, str]
+    data: dict[str, str]
+    details: dict[str, CopyDetails]
+    started: dict[str, Started]
+    kept_images: dict[str, list[str]]
+
+
 class Drain(TypedDict):
     """The mark of a drained host. ``former`` has the hosts that each service had before, by project."""
 

@@ -31,6 +31,15 @@ class Version(TypedDict):
     has_ended: bool
 
 
+class HostVersion(TypedDict):
+    """The parts of a `Version` that one host knows. ``images`` has one content for each."""
+
+    settings: str
+    files: str
+    images: dict[str, str]
+    has_ended: bool
+
+
 class Release(TypedDict):
     """The result of an `up` that has changed some service. ``changes`` says what changed in each."""
 

@@ -5,7 +5,7 @@ A wanted file is [signature, mode, owner, group]. A *scope* is a mounted path, o
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypedDict
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping
@@ -21,6 +21,13 @@ REPLACE, SET_ASIDE = "replace", "set aside"
 LEFT_OVER = "left over"
 """The user no longer has the file, and it stays, because it is in a writable mount."""
 DATA_SUFFIXES = (".db", ".sqlite", ".sqlite3", ".log", ".sock")
+
+
+class NamedPaths(TypedDict, total=False):
+    """The paths on a host that the user wants replaced and deleted, whoever has written them."""
+
+    replaced: list[str]
+    deleted: list[str]
 
 
 def list_scopes(path: str, scopes: Container[str]) -> list[str]:

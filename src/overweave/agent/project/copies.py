@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from typing import Any
 
 from overweave.agent.model.placement import OWN, is_anonymous, is_host_path, is_within
 
@@ -32,7 +33,7 @@ def _list_asides(path: str) -> list[str]:
     )
 
 
-def list_copies(project: HostProject) -> object:
+def list_copies(project: HostProject) -> dict[str, Any]:
     """Return the fields of the tool's `DataState` and `Extent` by key."""
     found = {}
     # A path of the host that no service has used here is none of the project's.

@@ -9,9 +9,17 @@ import os
 import shutil
 import stat
 import zlib
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
-from overweave.agent.model.placement import ARRIVED, LEFT, UNTOUCHED, CopyDetails, is_anonymous, is_within
+from overweave.agent.model.placement import (
+    ARRIVED,
+    LEFT,
+    UNTOUCHED,
+    CopyDetails,
+    RecordFields,
+    is_anonymous,
+    is_within,
+)
 
 from .frames import CHUNK_BYTES, NEED, NOTE, Failure, read_frame, send_frame
 from .origins import has_files, set_aside, walk_paths
@@ -19,10 +27,20 @@ from .places import Place, check_seal, compute_fingerprint, find_mount, is_share
 from .project import HostProject, receive_input, run_program, send_output, start_program
 from .state import LABEL
 
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
 TAR = ("tar", "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*", "--blocking-factor=128")
 UNFINISHED = ".overweave-unfinished"
 NOT_DATA = ("lost+found", UNFINISHED)
 """These names at the top of a folder are not copied."""
+
+
+class SentData(TypedDict):
+    """``seal`` is as in `CopyDetails`, and ``shipped`` has the manifest's entries, by relative path."""
+
+    seal: list[str]
+    shipped: dict[str, Any]
 
 
 def locate_unfinished(path: str) -> str:
@@ -35,16 +53,16 @@ def measure_size(path: str) -> int:
     return int((run_program("", "du", "-sB1", "--", path) or "0").split()[0]) if os.path.lexists(path) else 0
 
 
-def measure_data(project: HostProject, key: str, paths: Any) -> int:
+def measure_data(project: HostProject, key: str, paths: RecordFields) -> int:
     """Return the size of some data. ``paths`` are fields that the record is about to get."""
-    project.record.update(paths)
+    project.set_fields(paths)
     _require_gnu_tar()
     return measure_size(locate_data(project, key).path)
 
 
-def require_room(project: HostProject, sizes: dict[str, int], paths: Any) -> None:
+def require_room(project: HostProject, sizes: dict[str, int], paths: RecordFields) -> None:
     """Raise `Failure` unless the data fits beside all that is there."""
-    project.record.update(paths)
+    project.set_fields(paths)
     _require_gnu_tar()
     needed: dict[int, int] = {}
     for key, size in sizes.items():
@@ -85,7 +103,7 @@ def compute_checksum(top: str) -> str:
     return digest.hexdigest()
 
 
-def send_data(project: HostProject, key: str) -> object:
+def send_data(project: HostProject, key: str) -> SentData:
     """Stream the data as an archive. Return its seal, and which of its files were shipped."""
     place = locate_data(project, key)
     path, is_folder = place.path, os.path.isdir(place.path)
@@ -104,7 +122,7 @@ def send_data(project: HostProject, key: str) -> object:
     return {"seal": [fingerprint, checksum], "shipped": shipped}
 
 
-def receive_data(project: HostProject, key: str, labels: dict[str, str] | None) -> None:
+def receive_data(project: HostProject, key: str, labels: Mapping[str, str] | None) -> None:
     """Unpack what `send_data` streams, verify it, and only then put it in its place.
 
     A new volume gets these ``labels``, or else those of the source.
@@ -140,7 +158,7 @@ def receive_data(project: HostProject, key: str, labels: dict[str, str] | None) 
     project.save_record()
 
 
-def _create_place(project: HostProject, key: str, labels: dict[str, str]) -> Place:
+def _create_place(project: HostProject, key: str, labels: Mapping[str, str]) -> Place:
     if (place := locate_data(project, key)).volume and not place.path and not place.obstacle:
         # Compose would offer to recreate a volume whose hash is that of another version.
         options = [f"--label={name}={text}" for name, text in labels.items() if name != f"{LABEL}config-hash"]
@@ -203,7 +221,7 @@ def seal_data(project: HostProject, key: str, seal: list[str]) -> None:
     project.save_record()
 
 
-def leave_data(project: HostProject, keys: list[str]) -> None:
+def leave_data(project: HostProject, keys: Sequence[str]) -> None:
     """Mark copies as outdated, and seal them, so that a later run can tell whether somebody has changed
     them."""
     for key in keys:

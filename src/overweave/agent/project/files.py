@@ -19,6 +19,7 @@ from overweave.agent.model.shipping import (
     REPLACE,
     SET_ASIDE,
     WRITE,
+    NamedPaths,
     find_affected,
     list_scopes,
     list_writable,
@@ -31,7 +32,7 @@ from .project import HostProject, get_docker_group, run_program
 from .state import list_entries
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
 TEMPORARY = ".overweave-new"
 
@@ -164,8 +165,8 @@ def _list_mounted(project: HostProject) -> list[str]:
 
 
 def compare_files(
-    project: HostProject, files: dict[str, Any], scopes: dict[str, str], **named: list[str]
-) -> object:
+    project: HostProject, files: dict[str, Any], scopes: dict[str, str], named: NamedPaths
+) -> tuple[dict[str, str], int, int]:
     """Return the fields of the tool's `FileChanges`."""
     writable = project.record["writable"]
     unused = _list_unused(project, [*scopes, *writable])
@@ -179,9 +180,9 @@ def copy_files(
     project: HostProject,
     files: dict[str, Any],
     scopes: dict[str, str],
-    only: list[str],
+    only: Sequence[str],
     users: dict[str, list[str]],
-    **named: list[str],
+    named: NamedPaths,
 ) -> None:
     """Update the files of the scopes in ``only``. ``users`` has the services that mount each scope."""
     project.record["writable"] = writable = sorted({*project.record["writable"], *list_writable(scopes)})
@@ -206,7 +207,9 @@ def copy_files(
         project.save_manifest()
 
 
-def delete_unused_files(project: HostProject, needed: list[str], in_writable_mounts: bool = False) -> None:
+def delete_unused_files(
+    project: HostProject, needed: Sequence[str], in_writable_mounts: bool = False
+) -> None:
     """Delete the shipped files outside the ``needed`` paths, such as the secrets of a service that has
     left."""
     needed = needed if in_writable_mounts else [*needed, *project.record["writable"]]

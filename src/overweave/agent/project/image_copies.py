@@ -8,8 +8,8 @@ import json
 import os
 import re
 from itertools import takewhile
-from typing import Any
 
+from overweave.agent.model.needs import ImageDescription
 from overweave.agent.model.placement import STATE_FOLDER
 
 from .frames import CHUNK_BYTES, DATA, END, Failure, send_frame
@@ -18,8 +18,7 @@ from .logins import run_with_logins
 from .project import HostProject, receive_input, run_program, send_output, start_program
 
 
-def describe_image(project: HostProject, image: str) -> object:
-    """Return what another host needs to find an image, or to tell that it has got it."""
+def describe_image(project: HostProject, image: str) -> ImageDescription:
     if not (found := project.engine.get(f"/images/{image}/json")):
         raise Failure(f"the image {image} is gone")
     return {
@@ -31,7 +30,9 @@ def describe_image(project: HostProject, image: str) -> object:
     }
 
 
-def find_image(project: HostProject, tag: str, wanted: Any, digest: str, may_pull: bool) -> int | None:
+def find_image(
+    project: HostProject, tag: str, wanted: ImageDescription, digest: str, may_pull: bool
+) -> int | None:
     """Tag the wanted image and return None, if the host has it or can pull it. Otherwise, return how many of
     its first layers are here."""
     if _tag_if_wanted(project, tag, tag, wanted, digest):
@@ -58,7 +59,7 @@ def _count_common_layers(one: list[str], other: list[str]) -> int:
     return len(list(takewhile(lambda pair: pair[0] == pair[1], zip(one, other))))
 
 
-def _tag_if_wanted(project: HostProject, image: str, tag: str, wanted: Any, digest: str) -> bool:
+def _tag_if_wanted(project: HostProject, image: str, tag: str, wanted: ImageDescription, digest: str) -> bool:
     if inspect_image(project, image).content != wanted["content"]:
         return False
     if image != tag:
@@ -98,7 +99,9 @@ class _FrameWriter:
         send_frame(DATA, data)
 
 
-def receive_image(project: HostProject, tag: str, wanted: Any, digest: str, is_whole: bool) -> bool:
+def receive_image(
+    project: HostProject, tag: str, wanted: ImageDescription, digest: str, is_whole: bool
+) -> bool:
     """Load an archive, and move the tag only if the result is the wanted image. Return False if the archive
     lacked layers that are needed after all."""
     failure = f"the image {tag} can't be loaded"

@@ -5,15 +5,18 @@ from __future__ import annotations
 import hashlib
 import json
 import time
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.needs import HostImage
+from overweave.agent.model.needs import BuildOrder, HostImage
 from overweave.agent.model.placement import SCRATCH_FOLDER
 
 from .logins import run_with_logins
 from .project import HostProject
 from .scratch import receive_scratch_files
 from .state import parse_time
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 SETTINGS = (
     *("Cmd", "Entrypoint", "Env", "ExposedPorts", "Healthcheck", "Labels", "OnBuild", "Shell"),
@@ -56,10 +59,13 @@ def pull_image(project: HostProject, image: str, platform: str) -> None:
 
 
 def build_images(
-    project: HostProject, files: dict[str, Any], scopes: dict[str, str], folder: str, builds: list[Any]
+    project: HostProject,
+    files: dict[str, Any],
+    scopes: dict[str, str],
+    folder: str,
+    builds: Sequence[BuildOrder],
 ) -> None:
-    """Build images one after the other. Each of ``builds`` has some fields of the tool's `Build`, and says
-    whether to ``pull`` the bases."""
+    """Build images one after the other."""
     with receive_scratch_files(files, scopes):
         for build in builds:
             run_with_logins(

@@ -8,9 +8,9 @@ import functools
 import hashlib
 import json
 import os
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.needs import Ports
+from overweave.agent.model.needs import Inputs, Needs, Ports
 from overweave.agent.model.placement import (
     DRAIN_FILE,
     LEFT,
@@ -19,6 +19,7 @@ from overweave.agent.model.placement import (
     is_anonymous,
     locate_mount,
 )
+from overweave.agent.model.releases import History
 from overweave.agent.model.shipping import WRITABLE
 
 from .frames import NEED, read_chunks, send_frame
@@ -28,12 +29,15 @@ from .ports import describe_holder, find_port_holders, is_listening, list_missin
 from .project import ENVIRONMENT, HostProject, get_login_home
 from .state import describe_container, get_label, get_name, list_entries, read_records
 
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
 
-def read_history(project: HostProject) -> object:
+
+def read_history(project: HostProject) -> History:
     return project.record["history"]
 
 
-def survey_projects(project: HostProject) -> object:
+def survey_projects(project: HostProject) -> Any:
     """Return the records and the containers of all projects."""
     return read_records(), _describe_containers(project, list_entries(project.engine))
 
@@ -66,13 +70,13 @@ class _UserFiles:
 def inspect_project(
     project: HostProject,
     folder: str,
-    mounts: dict[str, dict[str, str]],
-    borrowers: list[str],
-    data: dict[str, str],
-    expected: list[str],
-    images: list[str],
-    inputs: dict[str, Any],
-    needs: dict[str, Any],
+    mounts: Mapping[str, Mapping[str, str]],
+    borrowers: Sequence[str],
+    data: Mapping[str, str],
+    expected: Sequence[str],
+    images: Sequence[str],
+    inputs: Mapping[str, Inputs],
+    needs: Needs,
     renders: bool,
 ) -> object:
     """Return the fields of the tool's `HostState`.
@@ -81,7 +85,7 @@ def inspect_project(
     - ``borrowers``: the services that also have the mounts of another, by `volumes_from`.
     - ``data``: the kind of scope for each key in the user's files.
     - ``expected``: the keys whose services the user places here.
-    - ``inputs``: by service, the arguments of `digest_inputs`; ``needs`` has those of `_inspect_needs`.
+    - ``inputs``: by service.
     - ``renders``: the run leaves some services as they are, and needs their present definitions.
     """
     record, entries = project.record, list_entries(project.engine, project.name)
@@ -142,7 +146,11 @@ def inspect_project(
 
 
 def _inspect_needs(
-    project: HostProject, ports: list[Any], paths: list[str], names: list[str], volumes: list[str]
+    project: HostProject,
+    ports: Sequence[tuple[str, int, int, str]],
+    paths: Sequence[str],
+    names: Sequence[str],
+    volumes: Sequence[str],
 ) -> dict[str, object]:
     """Return which of the ports and containers' names are taken, and which paths and volumes are missing."""
     entries = project.engine.get("/containers/json?all=1") if ports or names else []
@@ -166,7 +174,7 @@ def _expand_home(path: str) -> str:
     return ENVIRONMENT["HOME"] + path[1:] if path.startswith("~") else path
 
 
-def digest_inputs(project: HostProject, paths: list[str], images: list[str]) -> str:
+def digest_inputs(project: HostProject, paths: Sequence[str], images: Sequence[str]) -> str:
     """Return a digest of the host's own files and the images that go into a container; "" for none."""
     digest = hashlib.sha256(" ".join(inspect_image(project, image).content for image in images).encode())
     for path in filter(os.path.isfile, map(_expand_home, paths)):

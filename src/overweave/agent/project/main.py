@@ -1,5 +1,7 @@
-"""Carries out requests on projects. Each is the name of a function, the project's name, and keyword
-arguments."""
+"""Carries out requests on projects. Each is the name of a function, the project's name, and arguments.
+
+Arguments and answers travel as JSON, so a tuple arrives as a list, and a named one without its names.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +9,6 @@ import contextlib
 import json
 import os
 from typing import Any
-
-from overweave.agent.model.placement import DRAIN_FILE, Drain
 
 from .console import attach_docker
 from .control import receive_container_files, send_container_files, start_containers
@@ -19,26 +19,14 @@ from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
 from .image_copies import describe_image, find_image, receive_image, send_image
 from .images import build_images, pull_image
 from .inspection import inspect_project, read_history, survey_projects
-from .project import HostProject, create_root, lock_records, write_durably
+from .project import HostProject, create_root, lock_records
+from .records import mark_host, update_record
 from .releases import update_history
 from .replacement import settle_updates
 from .scratch import verify_files
 from .services import remove_secrets, remove_services, remove_volumes, start_services, stop_services
 from .snapshots import read_snapshot, save_snapshot, send_saved_files
 from .waiting import await_services
-
-
-def update_record(project: HostProject, fields: Any) -> None:
-    project.record.update(fields)
-    project.save_record()
-
-
-def mark_host(project: HostProject, drain: Drain | None) -> None:
-    if drain:
-        write_durably(DRAIN_FILE, drain)
-    elif os.path.exists(DRAIN_FILE):
-        os.unlink(DRAIN_FILE)
-
 
 UNLOCKED: tuple[Any, ...] = (
     attach_docker,
@@ -95,13 +83,13 @@ def main(token: str) -> None:
     kind, function = ANSWER, None
     with contextlib.suppress(EOFError, BrokenPipeError):
         while kind == ANSWER and function is not attach_docker:
-            request, project, arguments = json.loads(read_frame()[1])
+            request, project, values, keywords = json.loads(read_frame()[1])
             function = functions[request]
             try:
                 if function in WRITING:
                     create_root()
                 with contextlib.nullcontext() if function in UNLOCKED else lock_records():
-                    value = function(HostProject(project), **arguments)
+                    value = function(HostProject(project), *values, **keywords)
             except Exception as e:
                 kind, value = FAILED, e.args if isinstance(e, Failure) else [f"{request} failed: {e}"]
             send_frame(kind, value)

@@ -15,7 +15,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.file_stamps import DigestCache
-from overweave.agent.model.placement import ROOT, STATE_FOLDER, is_within, make_empty_record
+from overweave.agent.model.placement import ROOT, STATE_FOLDER, RecordFields, is_within, make_empty_record
 from overweave.agent.runtime.engine import SOCKET, EngineClient
 
 from .frames import BUSY, CHUNK_BYTES, DATA, END, Failure, read_chunks, send_frame
@@ -57,6 +57,10 @@ class HostProject:
     def digests(self) -> DigestCache:
         """Those of the shipped files."""
         return DigestCache(f"{STATE_FOLDER}/{self.name}.digests" if self.manifest else "")
+
+    def set_fields(self, fields: RecordFields) -> None:
+        """Change the record without saving it."""
+        self.record.update(fields)  # type: ignore[typeddict-item]  # mypy fears keys that the type lacks.
 
     def save_record(self) -> None:
         write_durably(f"{STATE_FOLDER}/{self.name}.json", self.record)

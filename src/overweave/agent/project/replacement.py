@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import time
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.runtime.serving import hide_containers
 
@@ -27,11 +27,24 @@ SPARE_SECONDS = 120
 ENDED = ("created", "exited", "dead")
 
 
+class RolloutOrder(TypedDict):
+    """How the tool wants a service updated. ``parallelism`` is how many containers are replaced at once; 0
+    for all. ``expectation`` has the fields of an `Expectation`."""
+
+    service: str
+    replicas: int
+    starts_first: bool
+    parallelism: int
+    delay: float
+    drain: float
+    has_hooks: bool
+    expectation: tuple[str, bool, bool]
+
+
 @dataclass
 class Rollout:
-    """The update of one service. The tool gives the fields up to ``is_forced``.
+    """A `RolloutOrder` that is being carried out.
 
-    - ``parallelism``: how many containers are replaced at once; 0 for all.
     - ``is_forced``: the containers are outdated in a way that Compose can't see.
     - ``old``: those that are still to be replaced.
     - ``new``, ``leaving``: those of the present round.
@@ -49,6 +62,11 @@ class Rollout:
     old: list[str] = field(default_factory=list)
     new: list[str] = field(default_factory=list)
     leaving: list[str] = field(default_factory=list)
+
+    @classmethod
+    def begin(cls, order: RolloutOrder, *, is_forced: bool) -> Rollout:
+        fields: dict[str, Any] = {**order, "expectation": Expectation(*order["expectation"])}
+        return cls(**fields, is_forced=is_forced)
 
 
 def _list_ids(project: HostProject, service: str) -> list[str]:

@@ -14,7 +14,7 @@ from .frames import Failure
 from .project import HostProject, run_program
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
 
 @contextlib.contextmanager
@@ -28,7 +28,7 @@ def receive_scratch_files(files: dict[str, Any], scopes: dict[str, str]) -> Iter
 
 
 def verify_files(
-    project: HostProject, files: dict[str, Any], scopes: dict[str, str], folder: str, services: list[str]
+    project: HostProject, files: dict[str, Any], scopes: dict[str, str], folder: str, services: Sequence[str]
 ) -> None:
     """Raise `Failure` unless Compose accepts the files, and finds exactly these services in them."""
     with receive_scratch_files(files, scopes):

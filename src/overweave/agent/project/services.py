@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import (
     ARRIVED,
     DRAIN_FILE,
@@ -27,12 +28,11 @@ from .origins import read_signature
 from .places import inspect_data, list_used_keys, locate_data, observe_data
 from .project import HostProject, create_root, run_program
 from .releases import remove_releases
-from .replacement import Rollout, drain_containers, replace_containers
+from .replacement import Rollout, RolloutOrder, drain_containers, replace_containers
 from .state import get_label
-from .waiting import Expectation
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping, Sequence
 
 VARIABLE_FILES = (".env", ".env.original", "compose.overweave.yaml")
 
@@ -40,35 +40,35 @@ VARIABLE_FILES = (".env", ".env.original", "compose.overweave.yaml")
 def start_services(
     project: HostProject,
     services: dict[str, Started],
-    inputs: dict[str, Any],
-    data: list[str],
-    named: list[str],
+    inputs: Mapping[str, Inputs],
+    data: Sequence[str],
+    named: Sequence[str],
     deployed: Deployment,
     no_deps: bool,
-    forced: list[str],
-    rollouts: list[Any],
+    forced: Sequence[str],
+    rollouts: Sequence[RolloutOrder],
     seconds: float,
 ) -> None:
     """Run `docker compose up`, and have it recreate the services with a change that it can't see.
 
-    ``inputs`` has each one's arguments of `digest_inputs`. ``data`` has the keys of the data that they start
-    on, and ``named`` those of its anonymous volumes that the override mounts by name. The ``forced``
-    services are recreated in any case. ``rollouts`` has the fields of a `Rollout` for those that are replaced
-    in steps.
+    ``data`` has the keys of the data that they start on, and ``named`` those of its anonymous volumes that
+    the override mounts by name. The ``forced`` services are recreated in any case, and those in ``rollouts``
+    are replaced in steps.
     """
     record, restarted, before = project.record, [], dict(project.record["started"])
-    rolling = {fields["service"]: fields for fields in rollouts}
+    rolling = {order["service"]: order for order in rollouts}
     for name, wanted in services.items():
         wanted["inputs"] = digest_inputs(project, **inputs[name])
         last = {**wanted, **record["started"].get(name, wanted)}
         must_restart = is_replaced(last["follows"], wanted["follows"])  # type: ignore[arg-type]
         is_outdated = (last["content"], last["inputs"]) != (wanted["content"], wanted["inputs"])
-        if is_outdated or name in forced or (must_restart and rolling.get(name, {}).get("starts_first")):
+        starts_first = name in rolling and rolling[name]["starts_first"]
+        if is_outdated or name in forced or (must_restart and starts_first):
             record["outdated"].append(name)
         elif must_restart:
             restarted.append(name)
     if restarted:
-        rolling = {name: fields for name, fields in rolling.items() if name not in restarted}
+        rolling = {name: order for name, order in rolling.items() if name not in restarted}
         stop_services(project, restarted)
     record["started"].update(services)
     record["deployed"] = deployed
@@ -92,12 +92,7 @@ def start_services(
         run_compose(outdated - rolling.keys(), "--detach", "--force-recreate")
         run_compose(services.keys() - outdated - rolling.keys(), "--detach")
         record["outdated"] = sorted({*record["outdated"]} - (services.keys() - rolling.keys()))
-        updates = [
-            Rollout(
-                **{**fields, "expectation": Expectation(*fields["expectation"])}, is_forced=name in outdated
-            )
-            for name, fields in rolling.items()
-        ]
+        updates = [Rollout.begin(order, is_forced=name in outdated) for name, order in rolling.items()]
         failed = replace_containers(project, updates, run_compose, seconds)
         record["outdated"] = sorted({*record["outdated"]} - rolling.keys() | {*failed})
         record["started"].update({name: before[name] for name in failed if name in before})
@@ -106,7 +101,7 @@ def start_services(
         project.save_record()
 
 
-def stop_services(project: HostProject, services: list[str]) -> None:
+def stop_services(project: HostProject, services: Sequence[str]) -> None:
     """Stop the services' containers. Compose does that where it can, and runs `pre_stop`."""
     used, in_use = list_used_keys(project, services), list_used_keys(project, services, running=True)
     if os.path.isdir(project.record["folder"]):
@@ -123,7 +118,7 @@ def stop_services(project: HostProject, services: list[str]) -> None:
 
 
 def remove_services(
-    project: HostProject, services: list[str], stop: bool, volumes: bool, drain: float
+    project: HostProject, services: Sequence[str], stop: bool, volumes: bool, drain: float
 ) -> None:
     """Remove the services' containers.
 

@@ -15,6 +15,7 @@ import stat
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.placement import STATE_FOLDER, is_within
+from overweave.agent.model.releases import HostVersion
 from overweave.agent.model.shipping import FOLDER, LINK, list_scopes
 
 from .file_actions import enter_parent
@@ -24,7 +25,7 @@ from .origins import read_signature
 from .project import HostProject, run_program, write_durably
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Container
+    from collections.abc import Collection, Container, Mapping, Sequence
 
 
 def locate_releases(project: HostProject) -> str:
@@ -40,7 +41,9 @@ def _list_bind_mounts(project: HostProject, services: Container[str]) -> dict[st
     }
 
 
-def save_snapshot(project: HostProject, number: int, services: dict[str, list[str]]) -> dict[str, object]:
+def save_snapshot(
+    project: HostProject, number: int, services: Mapping[str, Sequence[str]]
+) -> dict[str, HostVersion]:
     """Save the shipped files, and return the parts of a `Version` that the host knows of each service.
     ``services`` has the images that each one mounts."""
     os.makedirs(store := f"{locate_releases(project)}/files", 0o700, exist_ok=True)
@@ -96,7 +99,7 @@ def _store_content(name: str, target: str, *, may_link: bool) -> None:
         os.replace(f"{target}.new", target)
 
 
-def _describe_version(project: HostProject, service: str, images: list[str]) -> object:
+def _describe_version(project: HostProject, service: str, images: Sequence[str]) -> HostVersion:
     last, entries = project.record["started"][service], project.list_entries([service])
     files = [
         (target + path[len(source) :], entry[0])
@@ -124,7 +127,7 @@ def read_snapshot(project: HostProject, number: int) -> Any:
     return None
 
 
-def send_saved_files(project: HostProject, signatures: list[str]) -> None:
+def send_saved_files(project: HostProject, signatures: Sequence[str]) -> None:
     """Stream each content with an end mark. The tool checks it against its digest."""
     for signature in signatures:
         path = f"{locate_releases(project)}/files/{os.path.basename(signature)}"

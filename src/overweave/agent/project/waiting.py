@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import time
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.model.needs import AWAITED, JOB, SERVER
 
@@ -13,6 +13,9 @@ from .places import list_used_keys, observe_data
 from .ports import is_listening
 from .project import OUTPUT_LINES, HostProject, run_program
 from .state import get_label, parse_time
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 SETTLE_SECONDS, SETTLE_AFTER_CRASH_SECONDS = 1, 5
 """How long a container without a health check must have run."""
@@ -38,7 +41,9 @@ class Problem(NamedTuple):
     patience: float = 0
 
 
-def await_services(project: HostProject, expectations: dict[str, list[Any]], seconds: float) -> None:
+def await_services(
+    project: HostProject, expectations: Mapping[str, tuple[str, bool, bool]], seconds: float
+) -> None:
     """Wait for the services, each with the fields of its `Expectation`. Raises `Failure`."""
     services = set(expectations)
     for entry in project.list_entries(expectations):

@@ -11,6 +11,8 @@ from typing import NamedTuple
 from overweave.agent.model.placement import make_empty_record
 from overweave.agent.model.releases import collect_image_contents, make_release_tag
 from overweave.agent.model.shipping import DATABASE, READ_ONLY, WRITABLE, WRITE
+from overweave.agent.project.files import compare_files
+from overweave.agent.project.inspection import inspect_project
 from overweave.core.errors import (
     ConnectionProblem,
     FleetError,
@@ -246,19 +248,11 @@ def _gather_states(
 ) -> dict[str, HostState]:
     services, folder = bundle.services, choose_folder(bundle)
     contents = collect_image_contents(target.versions.values() if target else ())
-    arguments = {
-        "folder": folder,
-        "mounts": {
-            name: {target: mount.key for target, mount in service.mounts.items()}
-            for name, service in services.items()
-        },
-        "borrowers": [name for name, service in services.items() if service.borrows_volumes],
-        "images": [*bundle.list_images(), *(make_release_tag(bundle.name, content) for content in contents)],
-        "renders": bool(bundle.unselected),
-        "inputs": {name: service.input_arguments for name, service in services.items()},
-        "needs": describe_needs(bundle),
-        "data": _describe_storage(bundle),
+    mounts = {
+        name: {target: mount.key for target, mount in service.mounts.items()}
+        for name, service in services.items()
     }
+    images = [*bundle.list_images(), *(make_release_tag(bundle.name, content) for content in contents)]
 
     def inspect_host(host: str) -> HostState:
         with (
@@ -269,7 +263,18 @@ def _gather_states(
                 placed = {name for name, hosts in wishes.items() if host in hosts}
                 expected = [key for key, storage in bundle.storage.items() if placed & {*storage.services}]
                 with bundle.remote.open(
-                    session, host, "inspect_project", expected=expected, **arguments
+                    session,
+                    host,
+                    inspect_project,
+                    folder=folder,
+                    mounts=mounts,
+                    borrowers=[name for name, service in services.items() if service.borrows_volumes],
+                    data=_describe_storage(bundle),
+                    expected=expected,
+                    images=images,
+                    inputs={name: service.input_arguments for name, service in services.items()},
+                    needs=describe_needs(bundle),
+                    renders=bool(bundle.unselected),
                 ) as asked:
                     return HostState.decode(asked.await_answer(partial(_list_mounted_signatures, bundle)))
         return HostState(make_empty_record() | {"folder": folder})
@@ -285,7 +290,9 @@ def _compare_files(
         if not state.has_files and not state.record["pins"]:
             return FileChanges(dict.fromkeys(shipment.files, WRITE))
         return FileChanges(
-            *bundle.remote.call(session, host, "compare_files", **shipment.arguments, **shipment.named)
+            *bundle.remote.call(
+                session, host, compare_files, shipment.wanted_files, shipment.scopes, shipment.named
+            )
         )
 
     return session.each(planner.shipments, compare_on_host).all()

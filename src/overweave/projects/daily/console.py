@@ -11,6 +11,7 @@ import threading
 import tty
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
+from overweave.agent.project.console import attach_docker
 from overweave.agent.project.frames import ANSWER, CHUNK_BYTES, DATA, END, RESIZE
 from overweave.core.errors import OverweaveError
 from overweave.overlay.session import Session
@@ -22,7 +23,7 @@ def stream_logs(
 ) -> None:
     """Pass the lines of `docker compose logs` on a host to ``show``."""
     words = ("compose", "--ansi=never", "-p", project, "logs", *options)
-    with RemoteProject(project).open(session, host, "attach_docker", words=words, size=None) as request:
+    with RemoteProject(project).open(session, host, attach_docker, words=list(words), size=None) as request:
         rests: dict[str, bytes] = {}
         while (frame := request.receive())[0] != ANSWER:
             kind, data = frame
@@ -51,10 +52,10 @@ def run_in_container(
         RemoteProject(project).open(
             session,
             host,
-            "attach_docker",
-            words=words,
-            size=size,
-            variables=variables,
+            attach_docker,
+            words=list(words),
+            size=list(size) if size else None,
+            variables=dict(variables),
         ) as request,
         _hand_over_terminal(request) if terminal else contextlib.nullcontext(),
     ):
@@ -66,7 +67,7 @@ def run_in_container(
     return int(frame[1])
 
 
-def _pass_input(request: Request, source: int) -> None:
+def _pass_input(request: Request[int], source: int) -> None:
     with contextlib.suppress(OSError):
         while (chunk := os.read(source, CHUNK_BYTES)) and request.send(DATA, chunk):
             pass
@@ -74,7 +75,7 @@ def _pass_input(request: Request, source: int) -> None:
 
 
 @contextlib.contextmanager
-def _hand_over_terminal(request: Request) -> Iterator[None]:
+def _hand_over_terminal(request: Request[int]) -> Iterator[None]:
     """Pass on each key and each change of the window's size."""
 
     def send_size(*_: object) -> None:

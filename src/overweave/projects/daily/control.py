@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from overweave.agent.project.control import start_containers
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.projects.steps.services import ServiceStep, StopServices
@@ -26,8 +27,8 @@ class StartContainers(ServiceStep):
     def run(self, context: StepContext) -> None:
         self._call(
             context,
-            "start_containers",
-            services=self.services,
+            start_containers,
+            services=list(self.services),
             restarts=self.is_restart,
             seconds=self.seconds,
         )

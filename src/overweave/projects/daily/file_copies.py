@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
+from overweave.agent.project.control import receive_container_files, send_container_files
 from overweave.agent.project.frames import ANSWER, CHUNK_BYTES
 from overweave.core.errors import CommandFailed, UsageError
 from overweave.overlay.session import Session
@@ -47,13 +48,10 @@ def copy_into_containers(
         # As for `docker cp`, a path that ends in a dot stands for a folder's content.
         packed = STREAM if source == STREAM else f"{name}/." if os.path.basename(source) == "." else name
         for host, names in containers.items():
-            arguments = {
-                "containers": names,
-                "source": packed,
-                "target": target,
-                "options": ["--archive"] * keeps_owner,
-            }
-            with RemoteProject("").open(session, host, "receive_container_files", **arguments) as request:
+            options = ["--archive"] * keeps_owner
+            with RemoteProject("").open(
+                session, host, receive_container_files, list(names), packed, target, options
+            ) as request:
                 request.send_streams([_read_chunks(archive)], source)
                 request.expect(ANSWER)
 
@@ -67,9 +65,9 @@ def copy_out_of_container(
     session: Session, host: str, container: str, source: str, target: str, *, follows: bool
 ) -> None:
     """Copy a container's path to a local one."""
-    arguments = {"container": container, "path": source, "options": ["--follow-link"] * follows}
+    options = ["--follow-link"] * follows
     with (
-        RemoteProject("").open(session, host, "send_container_files", **arguments) as request,
+        RemoteProject("").open(session, host, send_container_files, container, source, options) as request,
         tempfile.TemporaryFile() as archive,
     ):
         (sys.stdout.buffer if target == STREAM else archive).writelines(request.read_chunks())

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from overweave.agent.model.placement import ARRIVED, PARTIAL, DataPlace, is_host_path
+from overweave.agent.project.copies import list_copies
 from overweave.overlay.session import Session
 from overweave.projects.survey.facts import DataState, HostState, States
 from overweave.projects.survey.remote import RemoteProject
@@ -58,7 +59,7 @@ def list_data(session: Session, project: str, surveyed: States) -> list[DataRow]
     extents: dict[tuple[str, str], Extent] = {}
 
     def inspect_host(host: str) -> HostState:
-        answer = RemoteProject(project).call(session, host, "list_copies")
+        answer = RemoteProject(project).call(session, host, list_copies)
         with translate_parse_errors("its list of data can't be read", host=host):
             extents.update({(host, key): Extent(**extent) for key, (_, extent) in answer.items()})
             return replace(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
+from overweave.agent.model.placement import RecordFields
 from overweave.agent.project.state import LABEL
 from overweave.core.grouping import group_by_key
 from overweave.projects.reading.model import Bundle
@@ -18,7 +19,9 @@ WHY = "its data moves"
 
 
 def plan_room_checks(bundle: Bundle, states: States, data: DataPlan) -> Iterator[Step]:
-    paths = {host: {"folder": s.record["folder"], "pins": s.record["pins"]} for host, s in states.items()}
+    paths = {
+        host: RecordFields(folder=s.record["folder"], pins=s.record["pins"]) for host, s in states.items()
+    }
     for target, moves in group_by_key(
         (move.target, move) for move in data.moves if not move.is_there
     ).items():

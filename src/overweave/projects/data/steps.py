@@ -7,8 +7,19 @@ from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from dataclasses import field
 
-from overweave.agent.model.placement import OWN, Placement, is_anonymous
+from overweave.agent.model.placement import OWN, Placement, RecordFields, is_anonymous
+from overweave.agent.project.copies import remove_copy
+from overweave.agent.project.data import (
+    leave_data,
+    measure_data,
+    receive_data,
+    renew_place,
+    require_room,
+    seal_data,
+    send_data,
+)
 from overweave.agent.project.frames import ANSWER, NEED
+from overweave.agent.project.records import update_record
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
 from overweave.projects.steps.services import ProjectStep, explain_failure
@@ -23,7 +34,7 @@ from .plan import Move
 @frozen
 class CheckRoom(ProjectStep):
     moves: Sequence[Move]
-    paths: Mapping[str, object]
+    paths: Mapping[str, RecordFields]
     """The ``folder`` and ``pins`` of each host, which may not be recorded yet."""
 
     def __str__(self) -> str:
@@ -32,12 +43,12 @@ class CheckRoom(ProjectStep):
     def run(self, context: StepContext) -> None:
         sizes = {
             move.key: self.project.call(
-                context, move.source, "measure_data", key=move.source_key, paths=self.paths[move.source]
+                context, move.source, measure_data, key=move.source_key, paths=self.paths[move.source]
             )
             for move in self.moves
         }
         with explain_failure("nothing was stopped. Make room there; `overweave data` lists outdated copies"):
-            self._call(context, "require_room", sizes=sizes, paths=self.paths[self.host])
+            self._call(context, require_room, sizes=sizes, paths=self.paths[self.host])
 
 
 @frozen
@@ -56,15 +67,15 @@ class CopyData(ProjectStep):
         move, project = self.move, self.project
         with (
             explain_failure(f"the data is whole on {move.source}"),
-            project.open(context, move.source, "send_data", key=move.source_key) as sender,
-            project.open(context, self.host, "receive_data", key=move.key, labels=self.labels) as receiver,
+            project.open(context, move.source, send_data, key=move.source_key) as sender,
+            project.open(context, self.host, receive_data, key=move.key, labels=self.labels) as receiver,
         ):
             receiver.send(NEED, head := sender.expect(NEED))
             receiver.send_streams([sender.read_chunks()], describe_data(move.source_key), head["size"])
             context.progress(self.host, Activity("comparing the copy with its source"))
-            receiver.send(ANSWER, sent := sender.expect(ANSWER))
-            receiver.expect(ANSWER)
-        project.call(context, move.source, "seal_data", key=move.source_key, seal=sent["seal"])
+            receiver.send(ANSWER, sent := sender.receive_answer())
+            receiver.receive_answer()
+        project.call(context, move.source, seal_data, key=move.source_key, seal=sent["seal"])
 
 
 @frozen
@@ -78,7 +89,7 @@ class RenewPlace(ProjectStep):
         return f"use the data that is in {describe_data(self.key)}"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, "renew_place", key=self.key, sets_aside=self.sets_aside)
+        self._call(context, renew_place, key=self.key, sets_aside=self.sets_aside)
 
 
 @frozen
@@ -89,7 +100,7 @@ class LeaveData(ProjectStep):
         return f"mark {', '.join(map(describe_data, self.keys))} as outdated"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, "leave_data", keys=self.keys)
+        self._call(context, leave_data, keys=self.keys)
 
 
 @frozen
@@ -122,9 +133,9 @@ class RememberData(ProjectStep):
                     place["hosts"] = sorted([*place["hosts"], host])
         if placement != self.recorded:
             placement |= {"serial": placement["serial"] + 1, "written": time.time()}
-            fields = {"placement": placement}
+            fields = RecordFields(placement=placement)
             context.each(
-                context.writers, lambda h: self.project.call(context, h, "update_record", fields=fields)
+                context.writers, lambda h: self.project.call(context, h, update_record, fields=fields)
             )
 
 
@@ -139,4 +150,4 @@ class RemoveCopy(ProjectStep):
         return f"remove {self.path}"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, "remove_copy", key=self.key, path=self.path)
+        self._call(context, remove_copy, key=self.key, path=self.path)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+from overweave.agent.project.services import remove_secrets
 from overweave.core.frozen import frozen
 from overweave.projects.steps.services import ProjectStep, RecordPlacement
 from overweave.projects.survey.remote import RemoteProject
@@ -18,7 +19,7 @@ class RemoveSecrets(ProjectStep):
         return f"remove the files, secrets and releases of {self.project.name}, and keep its data"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, "remove_secrets")
+        self._call(context, remove_secrets)
 
 
 def plan_departure(facts: FleetFacts, host: str) -> Plan:

@@ -9,6 +9,7 @@ from dataclasses import field
 from shlex import quote
 
 from overweave.agent.model.placement import Drain
+from overweave.agent.project.records import mark_host
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.overlay.session import Session
@@ -33,7 +34,7 @@ class MarkHost(ProjectStep):
         return "mark the host as drained" if self.drain else "let `up` use the host again"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, "mark_host", drain=self.drain)
+        self._call(context, mark_host, drain=self.drain)
 
 
 def plan_mark(host: str, drain: Drain | None) -> Plan:

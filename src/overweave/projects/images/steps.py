@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import field
 
-from overweave.agent.project.frames import ANSWER
+from overweave.agent.model.needs import BuildOrder
+from overweave.agent.project.image_copies import describe_image, find_image, receive_image, send_image
+from overweave.agent.project.images import build_images, pull_image
 from overweave.core.errors import ConnectionProblem, Interrupted, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
@@ -33,12 +35,17 @@ class BuildImages(ProjectStep):
 
     def run(self, context: StepContext) -> None:
         builds = [
-            {"service": b.service, "images": b.images, "digest": b.digest, "bases": b.bases, "pull": pull}
+            BuildOrder(
+                service=b.service,
+                images=b.images,
+                digest=b.digest,
+                bases=b.bases,
+                pull=self.pull and not b.has_own_base,
+            )
             for b in self.builds
-            for pull in [self.pull and not b.has_own_base]
         ]
         with explain_failure("no service was replaced. Correct the build, and run the same command again"):
-            self._ship(context, "build_images", self.shipment, folder=self.shipment.folder, builds=builds)
+            self._ship(context, build_images, self.shipment, folder=self.shipment.folder, builds=builds)
 
 
 @frozen
@@ -59,7 +66,7 @@ class PullServiceImage(ProjectStep):
             with explain_failure(
                 "no service was replaced. Check the name; for a private image, run `docker login` on the host"
             ):
-                self._call(context, "pull_image", image=self.image, platform=self.platform)
+                self._call(context, pull_image, image=self.image, platform=self.platform)
         except (ConnectionProblem, Interrupted):
             raise
         except OverweaveError as e:
@@ -93,20 +100,18 @@ class CopyImage(ProjectStep):
         return f"{'get' if self.may_pull else 'copy'} the image {self.tag} from {self.source}"
 
     def run(self, context: StepContext) -> None:
-        wanted = self.project.call(context, self.source, "describe_image", image=self.image)
-        target = {"tag": self.tag, "wanted": wanted, "digest": self.digest}
-        known = self.project.call(context, self.host, "find_image", may_pull=self.may_pull, **target)
+        wanted = self.project.call(context, self.source, describe_image, image=self.image)
+        target = self.tag, wanted, self.digest
+        known = self.project.call(context, self.host, find_image, *target, may_pull=self.may_pull)
         # A store may have the same layers with another compression, and then needs the whole image.
         for skipped in () if known is None else dict.fromkeys((known, 0)):
             with (
                 self.project.open(
-                    context, self.source, "send_image", image=wanted["id"], skipped=skipped
+                    context, self.source, send_image, image=wanted["id"], skipped=skipped
                 ) as out,
-                self.project.open(
-                    context, self.host, "receive_image", is_whole=not skipped, **target
-                ) as into,
+                self.project.open(context, self.host, receive_image, *target, is_whole=not skipped) as into,
             ):
                 into.send_streams([out.read_chunks()], self.tag)
-                out.expect(ANSWER)
-                if into.expect(ANSWER):
+                out.receive_answer()
+                if into.receive_answer():
                     return

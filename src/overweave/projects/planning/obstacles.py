@@ -7,7 +7,7 @@ from itertools import combinations
 from shlex import quote
 from typing import NamedTuple
 
-from overweave.agent.model.needs import Holder, Ports
+from overweave.agent.model.needs import Holder, Needs, Ports
 from overweave.core.declared_networks import PREDEFINED_NETWORKS
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, warning
@@ -32,7 +32,7 @@ class Claim(NamedTuple):
     ports: Ports
 
 
-def describe_needs(bundle: Bundle) -> dict[str, object]:
+def describe_needs(bundle: Bundle) -> Needs:
     """Return the question to a host about all that some service needs of it."""
     services = bundle.services.values()
     return {

@@ -4,9 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from copy import deepcopy
-from typing import Any
 
-from overweave.agent.model.placement import ARRIVED, LEFT, OWN, CopyDetails, Placement, Started, is_replaced
+from overweave.agent.model.placement import (
+    ARRIVED,
+    LEFT,
+    OWN,
+    CopyDetails,
+    Placement,
+    RecordFields,
+    Started,
+    is_replaced,
+)
 from overweave.core.grouping import group_by_key
 from overweave.projects.data.plan import DataPlan
 from overweave.projects.data.steps import LeaveData, RememberData
@@ -82,15 +90,15 @@ def plan_records(
     states: States,
     placement: Placement,
     data: DataPlan,
-    kept_images: Mapping[str, Mapping[str, list[str]]],
-    started: Mapping[str, Mapping[str, Started]],
+    kept_images: Mapping[str, dict[str, list[str]]],
+    started: Mapping[str, dict[str, Started]],
 ) -> Iterator[Stage]:
     """Yield the stages that record the placement. A later run holds the hosts' marks against it, and takes a
     host without a record for one that was reinstalled, so those come first."""
     first, second = [], []
     for host, state in states.items():
         record, is_holder = state.record, any(host in (*p["hosts"], *p["next"]) for p in data.places.values())
-        own = {
+        own: RecordFields = {
             "host": record["host"] or host,
             "folder": record["folder"],
             "pins": record["pins"],
@@ -110,7 +118,7 @@ def plan_records(
     yield Stage("placement", tuple(second))
 
 
-def _correct_marks(host: str, state: HostState, data: DataPlan) -> dict[str, Any]:
+def _correct_marks(host: str, state: HostState, data: DataPlan) -> RecordFields:
     """Return the host's marks and details, with what the other hosts know of its copies."""
     marks, details = dict(state.record["data"]), deepcopy(state.record["details"])
     finished = {move.key for move in data.moves if move.target == host and move.is_there}

@@ -21,6 +21,7 @@ from overweave.agent.model.shipping import (
     CONTROL,
     LINK,
     READ_ONLY,
+    NamedPaths,
 )
 from overweave.core.errors import Refused
 from overweave.core.image_names import normalise_image_name
@@ -56,15 +57,12 @@ class Shipment:
     scopes: dict[str, str] = field(default_factory=dict)
     users: dict[str, list[str]] = field(default_factory=dict)
     sources: dict[str, str] = field(default_factory=dict)
-    named: dict[str, list[str]] = field(default_factory=dict)
+    named: NamedPaths = field(default_factory=NamedPaths)
 
     @property
-    def arguments(self) -> dict[str, Any]:
+    def wanted_files(self) -> dict[str, Any]:
         """The description of the files in a request."""
-        return {
-            "files": {path: (f.signature, f.mode, f.owner, f.group) for path, f in self.files.items()},
-            "scopes": self.scopes,
-        }
+        return {path: (f.signature, f.mode, f.owner, f.group) for path, f in self.files.items()}
 
     @property
     def control_paths(self) -> list[str]:

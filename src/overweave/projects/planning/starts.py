@@ -8,6 +8,8 @@ from functools import cached_property
 
 from overweave.agent.model.needs import AWAITED, JOB, SERVER
 from overweave.agent.model.placement import Deployment, Started, is_replaced
+from overweave.agent.project.replacement import RolloutOrder
+from overweave.agent.project.waiting import Expectation
 from overweave.core.grouping import group_by_key
 from overweave.projects.change.options import UpOptions
 from overweave.projects.data.plan import DataPlan
@@ -211,7 +213,7 @@ class StartPlanner:
             return False
         return self.strategies[name].starts_first or (replicas > 1 and bool(state.list_running([name])[1:]))
 
-    def _describe_rollout(self, name: str, starts: Starts) -> dict[str, object]:
+    def _describe_rollout(self, name: str, starts: Starts) -> RolloutOrder:
         service = self.bundle.services[name]
         return {
             "service": name,
@@ -224,8 +226,7 @@ class StartPlanner:
             "expectation": self._describe_expectation(name, starts),
         }
 
-    def _describe_expectation(self, name: str, starts: Starts) -> tuple[str, bool, bool]:
-        """Return the fields of the hosts' `Expectation`."""
+    def _describe_expectation(self, name: str, starts: Starts) -> Expectation:
         bundle, has_run = self.bundle, name in self.strategies
         role = SERVER if has_run or bundle.services[name].ports else ""
         role = (
@@ -239,7 +240,7 @@ class StartPlanner:
         # Many services crash until their database is back.
         writers = {writer for storage in bundle.storage.values() for writer in storage.writers} - {name}
         may_crash = not has_run or any(other in writers - self._jobs for other, _ in starts)
-        return role, is_optional, may_crash
+        return Expectation(role, is_optional, may_crash)
 
     def _await(self, pairs: Iterable[tuple[str, str]], starts: Starts) -> Iterator[Step]:
         for host, names in group_by_key(pairs).items():

@@ -9,7 +9,7 @@ from functools import cached_property
 from graphlib import TopologicalSorter
 from typing import Any, NamedTuple
 
-from overweave.agent.model.needs import Ports
+from overweave.agent.model.needs import Inputs, Ports
 from overweave.core.compose import ComposeProject
 from overweave.core.frozen import frozen
 from overweave.inventory.compose.placement import Dependency
@@ -146,7 +146,7 @@ class Service:
     update: UpdateConfig
 
     @property
-    def input_arguments(self) -> dict[str, object]:
+    def input_arguments(self) -> Inputs:
         """What a host needs to compute `Started.inputs`."""
         return {"paths": self.host_inputs, "images": list(self.volume_images.values())}
 

@@ -13,6 +13,7 @@ from typing import Any
 from overweave.agent.model.placement import ROOT
 from overweave.agent.model.shipping import FOLDER, LINK
 from overweave.agent.project.frames import ANSWER
+from overweave.agent.project.snapshots import read_snapshot, send_saved_files
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import Refused
 from overweave.inventory.compose.variables import iter_assignments, read_variables
@@ -33,7 +34,7 @@ def read_saved_bundle(
     """Return some services of a project as a snapshot has them. The files go into the empty, private folder
     ``work``. Raises `Refused` unless the hosts have saved all that is needed."""
     remote = RemoteProject(project)
-    found = session.each(hosts, lambda host: remote.call(session, host, "read_snapshot", number=number)).all()
+    found = session.each(hosts, lambda host: remote.call(session, host, read_snapshot, number=number)).all()
     with translate_parse_errors("a saved release can't be read", host=""):
         snapshots = {host: s for host, s in found.items() if s and {*s["services"]} & {*services}}
         if lost := sorted({*services}.difference(*(s["services"] for s in snapshots.values()))):
@@ -75,7 +76,7 @@ def _fetch_contents(
     """Fetch the contents that the store lacks. One that somebody has changed on the host is left out."""
     regular = {_get_name(s) for s in signatures if not s.startswith((FOLDER, LINK))}
     missing, size = sorted(regular - {*os.listdir(store)}), 0
-    with remote.open(session, host, "send_saved_files", signatures=missing) as request:
+    with remote.open(session, host, send_saved_files, signatures=missing) as request:
         for signature in missing:
             digest = hashlib.sha256()
             with (store / signature).open("wb") as file:

@@ -6,9 +6,11 @@ import contextlib
 import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import field
-from typing import Any
 
-from overweave.agent.model.releases import History, Version
+from overweave.agent.model.releases import History, HostVersion, Version
+from overweave.agent.project.inspection import read_history
+from overweave.agent.project.releases import update_history
+from overweave.agent.project.snapshots import save_snapshot
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.projects.steps.services import ProjectStep
@@ -34,14 +36,14 @@ class ReleaseStep(ProjectStep):
     holders: Sequence[str]
 
     def _read_history(self, context: StepContext) -> History:
-        found = context.each(self.holders, lambda host: self.project.call(context, host, "read_history"))
+        found = context.each(self.holders, lambda host: self.project.call(context, host, read_history))
         history: History = max(found.values(), key=lambda history: history["serial"])
         return history
 
     def _take_snapshot(self, context: StepContext, number: int, subjects: Subjects) -> dict[str, Version]:
-        def save_on_host(host: str) -> Any:
+        def save_on_host(host: str) -> dict[str, HostVersion]:
             own = {n: subjects.mounted.get(n, ()) for n, hosts in subjects.hosts.items() if host in hosts}
-            return self.project.call(context, host, "save_snapshot", number=number, services=own)
+            return self.project.call(context, host, save_snapshot, number=number, services=own)
 
         versions: dict[str, Version] = {}
         hosts = [host for host in self.holders if any(host in own for own in subjects.hosts.values())]
@@ -66,7 +68,7 @@ class ReleaseStep(ProjectStep):
         following = history | {"serial": history["serial"] + 1}
         context.each(
             self.holders,
-            lambda host: self.project.call(context, host, "update_history", history=following, prunes=prunes),
+            lambda host: self.project.call(context, host, update_history, history=following, prunes=prunes),
         )
 
 

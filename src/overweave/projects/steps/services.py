@@ -3,10 +3,19 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from overweave.agent.model.placement import Deployment, Started
+from overweave.agent.model.needs import Inputs
+from overweave.agent.model.placement import Deployment, RecordFields, Started
+from overweave.agent.project.files import copy_files, delete_unused_files
+from overweave.agent.project.project import HostProject
+from overweave.agent.project.records import update_record
+from overweave.agent.project.replacement import RolloutOrder, settle_updates
+from overweave.agent.project.scratch import verify_files
+from overweave.agent.project.services import remove_services, remove_volumes, start_services, stop_services
+from overweave.agent.project.waiting import Expectation, await_services
 from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.projects.data.copies import describe_data
@@ -15,6 +24,9 @@ from overweave.projects.survey.facts import HostState, survey_host
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps.base import HostStep, abbreviate_names, no_undo
 from overweave.remote.steps.context import StepContext
+
+P = ParamSpec("P")
+Answer = TypeVar("Answer")
 
 RETRY_HINT = "nothing after it was touched. Correct the cause, and run the same command again"
 
@@ -25,11 +37,28 @@ class ProjectStep(HostStep):
 
     undo = no_undo("the same command goes on from what it finds")
 
-    def _call(self, context: StepContext, request: str, **arguments: object) -> None:
-        self.project.call(context, self.host, request, **arguments)
+    def _call(
+        self,
+        context: StepContext,
+        request: Callable[Concatenate[HostProject, P], Answer],
+        /,
+        *values: P.args,
+        **keywords: P.kwargs,
+    ) -> Answer:
+        return self.project.call(context, self.host, request, *values, **keywords)
 
-    def _ship(self, context: StepContext, request: str, shipment: Shipment, **arguments: object) -> None:
-        with self.project.open(context, self.host, request, **shipment.arguments, **arguments) as opened:
+    def _ship(
+        self,
+        context: StepContext,
+        request: Callable[Concatenate[HostProject, dict[str, Any], dict[str, str], P], None],
+        shipment: Shipment,
+        /,
+        *values: P.args,
+        **keywords: P.kwargs,
+    ) -> None:
+        """Run a request that takes a shipment's files and scopes, and send the contents that it asks for."""
+        files, scopes = shipment.wanted_files, shipment.scopes
+        with self.project.open(context, self.host, request, files, scopes, *values, **keywords) as opened:
             opened.send_files(shipment.files)
 
 
@@ -52,18 +81,18 @@ class VerifyProject(ProjectStep):
 
     def run(self, context: StepContext) -> None:
         scratch = self.shipment.move_to_scratch()
-        self._ship(context, "verify_files", scratch, folder=scratch.folder, services=self.services)
+        self._ship(context, verify_files, scratch, folder=scratch.folder, services=self.services)
 
 
 @frozen
 class RecordPlacement(ProjectStep):
-    fields: Mapping[str, object] = field(repr=False)
+    fields: RecordFields = field(repr=False)
 
     def __str__(self) -> str:
         return f"record the {'placement' if 'placement' in self.fields else 'data'} of {self.project.name}"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, "update_record", fields=self.fields)
+        self._call(context, update_record, fields=self.fields)
 
 
 @frozen
@@ -79,7 +108,9 @@ class CopyFiles(ProjectStep):
 
     def run(self, context: StepContext) -> None:
         shipment = self.shipment
-        self._ship(context, "copy_files", shipment, only=self.scopes, users=shipment.users, **shipment.named)
+        self._ship(
+            context, copy_files, shipment, only=self.scopes, users=shipment.users, named=shipment.named
+        )
 
 
 @frozen
@@ -90,7 +121,7 @@ class DeleteUnusedFiles(ProjectStep):
         return f"delete the unused files of {self.project.name}"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, "delete_unused_files", needed=self.needed)
+        self._call(context, delete_unused_files, needed=self.needed)
 
 
 @frozen
@@ -111,17 +142,16 @@ class StartServices(ServiceStep):
 
     - ``digests``: each service's settings, content and variables, as in `Started`.
     - ``follows``: for each service, the hosts and services after whose replacement it restarts.
-    - ``inputs``: each service's `Service.input_arguments`.
     - ``forced``: the services that are recreated in any case.
-    - ``rollouts``: the fields of the hosts' `Rollout` for those whose containers are replaced in steps.
+    - ``rollouts``: for those whose containers are replaced in steps.
     - ``data``: the keys of the data that is this host's from now on; ``named`` as in `DataPlan`.
     """
 
     digests: Mapping[str, tuple[str, str, dict[str, str]]] = field(repr=False)
     follows: Mapping[str, Sequence[tuple[str, str]]]
-    inputs: Mapping[str, object]
+    inputs: Mapping[str, Inputs]
     forced: Sequence[str]
-    rollouts: Sequence[Mapping[str, object]]
+    rollouts: Sequence[RolloutOrder]
     data: Sequence[str]
     named: Sequence[str]
     deployed: Deployment = field(repr=False)
@@ -150,7 +180,7 @@ class StartServices(ServiceStep):
         with explain_failure(RETRY_HINT):
             self._call(
                 context,
-                "start_services",
+                start_services,
                 services=services,
                 inputs=self.inputs,
                 forced=self.forced,
@@ -171,9 +201,7 @@ def list_container_ids(states: Mapping[str, HostState], places: Sequence[tuple[s
 
 @frozen
 class AwaitServices(ProjectStep):
-    """Wait for services, each with the fields of the hosts' `Expectation`."""
-
-    expectations: Mapping[str, tuple[str, bool, bool]]
+    expectations: Mapping[str, Expectation]
     seconds: float
 
     @property
@@ -185,7 +213,7 @@ class AwaitServices(ProjectStep):
 
     def run(self, context: StepContext) -> None:
         with explain_failure(RETRY_HINT):
-            self._call(context, "await_services", expectations=self.expectations, seconds=self.seconds)
+            self._call(context, await_services, expectations=self.expectations, seconds=self.seconds)
 
 
 @frozen
@@ -208,7 +236,7 @@ class SettleUpdates(ProjectStep):
         return f"remove the surplus containers of {', '.join(self.services)}"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, "settle_updates", drain=self.drain)
+        self._call(context, settle_updates, drain=self.drain)
 
 
 @frozen
@@ -217,7 +245,7 @@ class StopServices(ServiceStep):
         return f"stop {', '.join(self.services)}"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, "stop_services", services=self.services)
+        self._call(context, stop_services, services=self.services)
 
 
 @frozen
@@ -236,7 +264,7 @@ class RemoveServices(ServiceStep):
     def run(self, context: StepContext) -> None:
         self._call(
             context,
-            "remove_services",
+            remove_services,
             services=self.services,
             stop=self.stop,
             volumes=self.volumes,
@@ -252,4 +280,4 @@ class RemoveProjectVolumes(ProjectStep):
         return f"remove the volumes and the copied files of {self.project.name}"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, "remove_volumes")
+        self._call(context, remove_volumes)

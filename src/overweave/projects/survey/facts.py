@@ -13,6 +13,7 @@ from overweave.agent.model.placement import (
     ServiceContainer,
     make_empty_record,
 )
+from overweave.agent.project.inspection import survey_projects
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -137,7 +138,7 @@ States = Mapping[str, HostState]
 
 def survey_host(run: Session | StepContext, host: str) -> dict[str, HostState]:
     """Return a host's projects by name, also those that were started by hand."""
-    answer = RemoteProject("").call(run, host, "survey_projects")
+    answer = RemoteProject("").call(run, host, survey_projects)
     with translate_parse_errors("its list of projects can't be read", host=host):
         records, rows = answer
         containers = group_by_key((row[0], ServiceContainer(*row)) for row in rows)

@@ -9,10 +9,11 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast
 from weakref import WeakKeyDictionary
 
 from overweave.agent.project.frames import ANSWER, BUSY, DATA, END, FAILED, NEED, NOTE, REQUEST, encode_frame
+from overweave.agent.project.project import HostProject
 from overweave.core.command import REDACTED
 from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, Refused
 from overweave.core.frozen import frozen
@@ -23,6 +24,9 @@ from overweave.overlay.session import Session
 from overweave.projects.reading.local_files import LocalFile
 from overweave.remote.agent import NO_PYTHON, start_program_stream
 from overweave.remote.steps.context import StepContext
+
+P = ParamSpec("P")
+Answer = TypeVar("Answer")
 
 MAX_FRAME_BYTES = 64 << 20
 PROGRESS_SECONDS = 2
@@ -73,20 +77,35 @@ class RemoteProject:
         return text
 
     def open(
-        self, run: Session | StepContext, host: str, request: str, /, **arguments: object
-    ) -> contextlib.closing[Request]:
-        """Begin a request. Its arguments travel on standard input, and are in no log."""
-        opened = Request(self, run, host, request)
-        opened.send(REQUEST, (request, self.name, arguments))
+        self,
+        run: Session | StepContext,
+        host: str,
+        request: Callable[Concatenate[HostProject, P], Answer],
+        /,
+        *values: P.args,
+        **keywords: P.kwargs,
+    ) -> contextlib.closing[Request[Answer]]:
+        """Begin to run a function of the hosts' program on a host. Its arguments travel as JSON on standard
+        input, and are in no log."""
+        opened = Request[Answer](self, run, host, request.__name__)
+        opened.send(REQUEST, (request.__name__, self.name, values, keywords))
         return contextlib.closing(opened)
 
-    def call(self, run: Session | StepContext, host: str, request: str, /, **arguments: object) -> Any:
-        """Return the answer to a request."""
-        with self.open(run, host, request, **arguments) as opened:
-            return opened.expect(ANSWER)
+    def call(
+        self,
+        run: Session | StepContext,
+        host: str,
+        request: Callable[Concatenate[HostProject, P], Answer],
+        /,
+        *values: P.args,
+        **keywords: P.kwargs,
+    ) -> Answer:
+        """Run a function of the hosts' program on a host, and return its answer. A tuple comes as a list."""
+        with self.open(run, host, request, *values, **keywords) as opened:
+            return opened.receive_answer()
 
 
-class Request:
+class Request(Generic[Answer]):
     """One running request on a host. One thread may receive while others send."""
 
     def __init__(self, project: RemoteProject, run: Session | StepContext, host: str, request: str) -> None:
@@ -141,14 +160,17 @@ class Request:
         self._is_answered = found == ANSWER
         return self._decode(data if found == kind else b"")
 
-    def await_answer(self, supply: Callable[[], object]) -> Any:
+    def receive_answer(self) -> Answer:
+        return cast("Answer", self.expect(ANSWER))
+
+    def await_answer(self, supply: Callable[[], object]) -> Answer:
         """Return the request's answer. If the host needs more for it, it gets the value of ``supply``."""
         kind, data = self.receive()
         if kind == NEED:
             self.send_streams([[json.dumps(supply()).encode()]], "signatures")
             kind, data = self.receive()
         self._is_answered = kind == ANSWER
-        return self._decode(data if self._is_answered else b"")
+        return cast("Answer", self._decode(data if self._is_answered else b""))
 
     def read_chunks(self) -> Iterator[bytes]:
         while (frame := self.receive())[0] == DATA:
@@ -208,3 +230,13 @@ class Request:
             host=self._host,
             hint="run the same command again: it goes on from what it finds",
         )
+
+
+if TYPE_CHECKING:
+    from overweave.agent.project.services import stop_services
+
+    def _misuse_requests(project: RemoteProject, run: Session) -> None:
+        """Prove that mypy rejects these calls: it reports an ignore that is not needed."""
+        project.call(run, "host", "stop_services", services=[])  # type: ignore[arg-type]
+        project.call(run, "host", stop_services, service=[])  # type: ignore[call-arg]
+        project.call(run, "host", stop_services, services=1)  # type: ignore[arg-type]

@@ -1,0 +1,21 @@
+"""Writes what the tool has decided into a project's record, and marks the host as drained."""
+
+from __future__ import annotations
+
+import os
+
+from overweave.agent.model.placement import DRAIN_FILE, Drain, RecordFields
+
+from .project import HostProject, write_durably
+
+
+def update_record(project: HostProject, fields: RecordFields) -> None:
+    project.set_fields(fields)
+    project.save_record()
+
+
+def mark_host(project: HostProject, drain: Drain | None) -> None:
+    if drain:
+        write_durably(DRAIN_FILE, drain)
+    elif os.path.exists(DRAIN_FILE):
+        os.unlink(DRAIN_FILE)
