@@ -29,6 +29,12 @@ class ComposeSource:
     fleet_socket: tuple[str, ...] | None = None
     separate_data: tuple[str, ...] = ()
     """The services of which each host may have its own data, or none."""
+    is_named_by_user: bool = field(default=False, compare=False)
+    """-p, the shell or this run's env file gives the project another name than it would have had."""
+
+    @property
+    def folder(self) -> Path:
+        return self.file if self.file.is_dir() else self.file.parent
 
     @classmethod
     def parse(cls, text: str) -> ComposeSource:

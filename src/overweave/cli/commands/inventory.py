@@ -14,7 +14,6 @@ from overweave.cli.execution import fleet, output_files
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.session import add_given_key, open_session, show_report
 from overweave.cli.report import given_inventory, terminal
-from overweave.core.compose import ComposeSource
 from overweave.core.errors import UsageError
 from overweave.core.files import write_atomically
 from overweave.core.render import read_bundled_script
@@ -107,11 +106,12 @@ def show_inventory(
     chosen = read.choose(c.host_names) if read.fleet or c.host_names or not compose else None
     parts = [given_inventory.render_inventory(read, chosen)] if chosen else []
     values = given_inventory.inventory_to_json(read, chosen) if chosen else {}
-    if sources := (*(chosen.compose if chosen else ()), *map(ComposeSource.parse, compose or ())):
+    if compose or (chosen and chosen.compose):
+        from overweave.cli.execution.projects import list_all_sources
         from overweave.cli.report.networks.compose import projects_to_json, render_projects
         from overweave.inventory.compose.read import read_projects
 
-        projects = read_projects(sources, chosen.names if chosen else ())
+        projects = read_projects(list_all_sources(chosen, compose), chosen.names if chosen else ())
         parts += render_projects(projects)
         # Without the option, the JSON is an inventory itself.
         values |= projects_to_json(projects if compose else ())

@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from rich.console import Group
@@ -19,7 +18,7 @@ from overweave.cli.execution.data_options import DATA_HELP, DataOptions, describ
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.inventory_file import DEFAULT_INVENTORY
 from overweave.cli.execution.options import Options, exit_unless
-from overweave.cli.execution.projects import PROJECT_HELP, UPDATE_HELP, apply_compose_options, choose_sources
+from overweave.cli.execution.projects import PROJECT_HELP, UPDATE_HELP, Selection, choose_sources
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.session import (
     Progress,
@@ -43,10 +42,9 @@ from overweave.core.compose import ComposeSource
 from overweave.core.errors import UsageError
 from overweave.core.files import write_atomically
 from overweave.core.grouping import group_by_key
-from overweave.core.model import Fleet
 from overweave.core.protocols import Activity
 from overweave.core.wording import format_count
-from overweave.inventory.compose.read import read_project_name, require_distinct_projects
+from overweave.inventory.compose.read import require_distinct_projects
 from overweave.projects.change.options import DRAIN_SECONDS, UpOptions
 from overweave.projects.planning.placement import find_service, parse_places, parse_socket_users
 from overweave.projects.reading.read import Reading, read_bundle
@@ -153,9 +151,7 @@ def up(
     if drain < 0 or keep_releases < 0:
         raise UsageError("--drain and --keep-releases take no negative number", hint="as in --drain 30")
     reading = Reading(build or (False if no_build else None), service or (), not no_deps)
-    sources = [
-        apply_compose_options(s, env_file, profile) for s in _choose_projects(wanted, compose, project)
-    ]
+    sources = choose_sources(wanted, Selection(compose, project, env_file, profile))
     bundles = [read_bundle(source, wanted.names, reading) for source in sources]
     if len(require_distinct_projects(zip(sources, (b.summary for b in bundles), strict=True))) < len(sources):
         raise UsageError(
@@ -286,20 +282,6 @@ def _list_comebacks(
         host.name: shlex.join(("overweave", "add-host", host.name, *hosts, *inventory))
         for host in planned.lost_hosts
     }
-
-
-def _choose_projects(wanted: Fleet, files: list[str] | None, name: str) -> list[ComposeSource]:
-    """Return the command's projects. ``name`` chooses one of the inventory's, or names any other."""
-    chosen = choose_sources(wanted, files) or [ComposeSource(Path.cwd())]
-    sources = list(
-        dict.fromkeys(
-            source if source in wanted.compose else replace(source, project=name) for source in chosen
-        )
-    )
-    names = {source: read_project_name(source) for source in sources} if name else {}
-    if name and name not in names.values():
-        raise UsageError(f"the inventory has no project {name!r}", hint=f"it has {', '.join(names.values())}")
-    return [source for source in sources if names.get(source, "") == name]
 
 
 def _confirm_once(run: TaskRun) -> Callable[[UpPlan, Plan], None]:

@@ -1,16 +1,24 @@
-"""Chooses the Compose projects of a command."""
+"""Decides which Compose projects a command means, for every task."""
 
 from __future__ import annotations
 
+import contextlib
 import os
-from collections.abc import Sequence
+import shlex
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 from overweave.core.compose import ComposeSource
+from overweave.core.errors import UsageError
 from overweave.core.model import Fleet
 from overweave.core.wording import split_comma_list
-from overweave.inventory.compose.read import DEFAULT_FILES
+from overweave.inventory.compose.naming import NAME_VARIABLE, Naming, read_naming
+from overweave.inventory.compose.read import DEFAULT_FILES, find_project_files, read_project_name
+from overweave.inventory.compose.text import ComposeError
+
+from .progress import Progress
 
 PROJECT_HELP = {
     "compose": "the project's Compose file or folder, or FILE:OVERRIDE; repeat the option for more projects",
@@ -23,33 +31,199 @@ UPDATE_HELP = {
 }
 
 
-def apply_compose_options(
-    source: ComposeSource, env_files: Sequence[str] | None, profiles: Sequence[str] | None = None
-) -> ComposeSource:
-    """Return a project with the values of --env-file and --profile, which replace the inventory's."""
+class Selection(NamedTuple):
+    """The options that choose a command's projects: --compose, --project, --env-file and --profile."""
+
+    files: list[str] | None
+    name: str
+    env_files: list[str] | None
+    profiles: list[str] | None = None
+
+    def list_names(self, fleet: Fleet) -> list[str]:
+        """Return the names of the projects that are meant, or none if nothing names one. With --project,
+        it reads no files. Raises `UsageError` if the command could mean two things."""
+        if self.name:
+            return [self.name]
+        if not (self.files or fleet.compose or _is_project_here()):
+            given = read_naming(ComposeSource(Path.cwd()), _list_env_files(self)).given
+            return [given] if given else []
+        return [read_project_name(_apply_options(*choice, self)) for choice in _choose(fleet, self)]
+
+
+class _Choice(NamedTuple):
+    """A project's files, and the name that the command gives them, if any."""
+
+    naming: Naming
+    name: str
+
+
+def choose_sources(fleet: Fleet, selection: Selection) -> list[ComposeSource]:
+    """Return the projects that a command means, each once, with its name, env files and profiles.
+
+    They are those of --compose, else the inventory's, else that of the current folder. A file that the
+    inventory lists has the settings from there. Raises `UsageError` if the command could mean two things.
+    """
+    choices = _choose(fleet, selection)
+    for naming, name in choices:
+        if name and naming.usual not in ("", name) and naming.source.env_files and not naming.env_files:
+            options = shlex.join(
+                word for path in naming.source.env_files for word in ("--env-file", os.path.relpath(path))
+            )
+            raise UsageError(
+                f"the inventory has no project {name}, and its `env_files:` are meant for {naming.usual}",
+                hint=f"give {name} its own with `--env-file FILE`, or share them with `{options}`",
+            )
+        if selection.name and naming.usual != name and naming.source in fleet.compose:
+            # It may be a typo.
+            Progress()("", f"warning: the inventory has no project {name}; taking {_format_files(naming)}")
+    return list(dict.fromkeys(_apply_options(*choice, selection) for choice in choices))
+
+
+def list_all_sources(fleet: Fleet | None, files: Sequence[str] | None) -> list[ComposeSource]:
+    """Return all projects of the inventory and those of --compose, for the tasks of the whole fleet.
+
+    A name from the shell can't choose among them, so it only gets a warning where it is not taken.
+    """
+    listed = fleet.compose if fleet else ()
+    added = [source for group in _match_files(listed, files) for source in group]
+    namings = [read_naming(source) for source in dict.fromkeys((*listed, *added))]
+    given = [naming.given for naming in namings]
+    kept = [n for n in namings if n.is_contradicted and (n.source.project or given.count(n.given) > 1)]
+    if kept:
+        usual = ", ".join(naming.usual for naming in namings if naming in kept or naming.usual in given)
+        Progress()("", f"warning: the shell names the project {kept[0].given}, but this task takes {usual}")
+    return [replace(n.source, project=n.usual) if n in kept else n.source for n in namings]
+
+
+def _choose(fleet: Fleet, selection: Selection) -> list[_Choice]:
+    groups = _match_files(fleet.compose, selection.files) or [fleet.compose or (ComposeSource(Path.cwd()),)]
+    env_files = _list_env_files(selection)
+    namings = [[read_naming(source, env_files) for source in group] for group in dict.fromkeys(groups)]
+    if not selection.name:
+        return [choice for group in namings for choice in _choose_by_environment(group, selection)]
+    candidates = [naming for group in namings for naming in group]
+    if all(naming.source in fleet.compose for naming in candidates) and (
+        named := [naming for naming in candidates if naming.usual == selection.name]
+    ):
+        return [_Choice(naming, selection.name) for naming in named]
+    return [_Choice(_choose_files(candidates, selection.name, selection), selection.name)]
+
+
+def _choose_by_environment(candidates: Sequence[Naming], selection: Selection) -> list[_Choice]:
+    """Choose among projects by the run's shell and env files."""
+    if len(owners := [naming for naming in candidates if naming.owns_env_files]) == 1:
+        candidates = owners
+    named = [naming for naming in candidates if naming.given]
+    if contradicted := [naming for naming in named if naming.is_contradicted]:
+        names = {naming.given for naming in named}
+        if listed := [naming for naming in candidates if naming.usual in names]:
+            return [_Choice(naming, naming.usual) for naming in listed]
+        if pinned := [naming for naming in contradicted if naming.source.project]:
+            raise _make_conflict_error(pinned)
+        is_one_project = len(names) < len(named)
+        candidates = [_choose_files(named, named[0].given, selection)] if is_one_project else named
+    elif named and named[0].env_files:
+        candidates = named
+    elif candidates[0].env_files and len({naming.env_files for naming in candidates}) < len(candidates):
+        env_file = os.path.relpath(candidates[0].env_files[-1])
+        raise UsageError(
+            f"the inventory has several projects, and {env_file} names none of them",
+            hint=f"say which it is meant for: {_format_name_options(candidates)}",
+        )
+    return [_Choice(naming, naming.given) for naming in candidates]
+
+
+def _choose_files(candidates: Sequence[Naming], name: str, selection: Selection) -> Naming:
+    """Return the candidate whose files make a project that the inventory does not list."""
+    if selection.files:
+        if len({*selection.files}) > 1:
+            raise UsageError(
+                f"several projects can't all be {name}",
+                hint="name one, or an override together with its base: --compose BASE:OVERRIDE",
+            )
+        candidates = [naming for naming in candidates if not naming.source.overrides] or candidates
+    elif _is_project_here():
+        here = ComposeSource(Path.cwd())
+        candidates = [
+            naming for naming in candidates if naming.source.folder.resolve() == here.file.resolve()
+        ] or [*candidates, read_naming(here)]
+    if len({(_find_file(naming.source), naming.source.overrides) for naming in candidates}) > 1:
+        options = dict.fromkeys(f"`--compose {shlex.quote(_format_files(naming))}`" for naming in candidates)
+        raise UsageError(
+            f"the inventory has no project {name}, and several files could make it",
+            hint=f"add {' or '.join(options)}",
+        )
+    # Entries with the same files, as for production and staging: the first is the original.
+    return candidates[0]
+
+
+def _apply_options(naming: Naming, name: str, selection: Selection) -> ComposeSource:
+    """Return a project with the command's name, env files and profiles, which replace the inventory's."""
+    source, is_renamed = naming.source, name not in ("", naming.usual)
+    # $COMPOSE_ENV_FILES is only a default, as in Compose.
+    keeps_env_files = not selection.env_files and not is_renamed and source.env_files
     return replace(
         source,
-        env_files=tuple(Path(os.path.abspath(path)) for path in env_files or ()) or source.env_files,
-        profiles=tuple(split_comma_list(*profiles or ())) or source.profiles,
+        project=name or source.project,
+        env_files=source.env_files if keeps_env_files else naming.env_files or source.env_files,
+        profiles=tuple(split_comma_list(*selection.profiles or ())) or source.profiles,
+        is_named_by_user=is_renamed,
     )
 
 
-def choose_sources(fleet: Fleet, files: Sequence[str] | None) -> list[ComposeSource]:
-    """Return the projects of --compose, else the inventory's, else that of the current folder, if any.
+def _make_conflict_error(pinned: Sequence[Naming]) -> UsageError:
+    given, env_files = pinned[0].given, pinned[0].env_files
+    if os.environ.get(NAME_VARIABLE):
+        origin = f"the shell's {NAME_VARIABLE}"
+    else:
+        origin = " with ".join(map(os.path.relpath, env_files)) or "a variable of the shell"
+    return UsageError(
+        f"{origin} names the project {given}, but the inventory has {', '.join(n.usual for n in pinned)}",
+        hint=f"say which you mean: `-p {shlex.quote(given)}` for a project of that name, or "
+        f"{_format_name_options(pinned)} to use this run's settings for the inventory's",
+    )
 
-    A file that the inventory lists has the settings from there.
-    """
-    sources: list[ComposeSource] = []
-    for given in map(ComposeSource.parse, [files] if isinstance(files, str) else files or ()):
-        sources += [
-            listed
-            for listed in fleet.compose
-            if _find_file(listed) == _find_file(given) and not given.overrides
-        ] or [given]
+
+def _match_files(
+    listed: Sequence[ComposeSource], files: Sequence[str] | None
+) -> list[tuple[ComposeSource, ...]]:
+    """Return, for each value of --compose, the inventory's entries with that file, or else the file."""
+    return [
+        tuple(
+            source
+            for source in listed
+            if _find_file(source) == _find_file(given)
+            and _resolve(given.overrides) in ([], _resolve(source.overrides))
+        )
+        or (given,)
+        for given in map(ComposeSource.parse, [files] if isinstance(files, str) else files or ())
+    ]
+
+
+def _is_project_here() -> bool:
     here = ComposeSource(Path.cwd())
-    is_project = _find_file(here).is_file() or "COMPOSE_FILE" in os.environ
-    return sources or list(fleet.compose) or ([here] if is_project else [])
+    with contextlib.suppress(ComposeError):
+        # Its .env may have $COMPOSE_FILE.
+        return bool(find_project_files(here).files)
+    return _find_file(here).is_file() or "COMPOSE_FILE" in os.environ
 
 
 def _find_file(source: ComposeSource) -> Path:
     return next(filter(Path.is_file, (source.file / name for name in DEFAULT_FILES)), source.file).resolve()
+
+
+def _resolve(paths: Iterable[Path]) -> list[Path]:
+    return [path.resolve() for path in paths]
+
+
+def _list_env_files(selection: Selection) -> list[Path]:
+    return [Path(os.path.abspath(path)) for path in selection.env_files or ()]
+
+
+def _format_files(naming: Naming) -> str:
+    """Return a project's files as a value of --compose."""
+    return ":".join(map(os.path.relpath, (_find_file(naming.source), *naming.source.overrides)))
+
+
+def _format_name_options(namings: Iterable[Naming]) -> str:
+    return " or ".join(f"`-p {naming.usual or 'NAME'}`" for naming in namings)

@@ -12,7 +12,7 @@ from rich.text import Text
 
 from overweave.cli.report import not_asked, terminal
 from overweave.cli.report.networks.compose import render_next_commands, render_project_notes
-from overweave.core.compose import ComposeProject, ComposeSource
+from overweave.core.compose import ComposeProject
 from overweave.core.errors import HostKeyProblem, LoginProblem, Refused, SudoProblem
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
@@ -66,15 +66,16 @@ class TaskRun:
         it is repeated without them."""
         return self.session.read_only(lambda: work(self.session, *args, **kwargs))
 
-    def read_projects(self, files: Iterable[str] | None) -> tuple[ComposeProject, ...]:
+    def read_projects(self, files: Sequence[str] | None) -> tuple[ComposeProject, ...]:
         """Read the inventory's Compose projects, and those of the ``files`` that --compose names."""
-        files = [files] if isinstance(files, str) else files or ()
-        sources = (*self.session.fleet.compose, *map(ComposeSource.parse, files))
-        if not sources:
+        if not (files or self.session.fleet.compose):
             return ()
         from overweave.inventory.compose.read import read_projects
 
+        from .projects import list_all_sources
+
         self.progress("", Activity("reading the Compose files"))
+        sources = list_all_sources(self.session.fleet, files)
         return self.note_projects(read_projects(sources, self.session.fleet.names))
 
     def note_projects(self, projects: tuple[ComposeProject, ...]) -> tuple[ComposeProject, ...]:

@@ -7,18 +7,15 @@ import os
 import signal
 import sys
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
 
 from invoke.exceptions import Exit
 
 from overweave.cli.execution.fleet import find_host
-from overweave.cli.execution.projects import apply_compose_options, choose_sources
+from overweave.cli.execution.projects import Selection as Selection
 from overweave.cli.execution.runner import TaskRun
 from overweave.cli.report.projects import Row, list_rows
 from overweave.core.errors import FleetError, Refused, UsageError
-from overweave.core.model import Fleet
 from overweave.core.wording import join_first_items
-from overweave.inventory.compose.read import read_project_name
 from overweave.projects.survey.facts import States, find_placement, survey_fleet
 
 COMMAND_HELP = {
@@ -29,20 +26,6 @@ COMMAND_HELP = {
     "no-tty": "give the command no terminal; also -T",
 }
 SERVICE_HELP = {"service": "only this service; names may also follow the task without the option"}
-
-
-class Selection(NamedTuple):
-    """The options that choose a command's projects."""
-
-    files: list[str] | None
-    name: str
-    env_files: list[str] | None
-
-    def list_names(self, fleet: Fleet) -> list[str]:
-        sources = (
-            apply_compose_options(source, self.env_files) for source in choose_sources(fleet, self.files)
-        )
-        return [self.name] if self.name else list(map(read_project_name, sources))
 
 
 def find_projects(
