@@ -1,89 +1,53 @@
-"""A stateful stand-in for a host's Docker and Compose: containers are entries, and volumes are real
-folders."""
+"""A stateful stand-in for a host's Docker: containers are entries, and volumes are real folders.
+
+tests/contract/test_compose_engine.py holds it to the real one. What it does not implement raises
+`NotImplementedError`.
+"""
 
 from __future__ import annotations
 
 import hashlib
 import json
-import os
 import shutil
-from dataclasses import dataclass, field
 from pathlib import Path
 
-import yaml
+from tests.kernel.project_fleet.compose import run_compose
+from tests.kernel.project_fleet.compose_files import DockerError
+from tests.kernel.project_fleet.containers import EXEC_OPTIONS, PAST, STATE_FOLDER, Container
+from tests.kernel.project_fleet.options import parse_options
 
-LABEL = "com.docker.compose."
 DOCKER_ROOT = "/srv/docker"
-
-
-class DockerError(Exception):
-    pass
-
-
-class ComposeLoader(yaml.CSafeLoader):
-    pass
-
-
-ComposeLoader.add_constructor("!reset", lambda loader, node: None)
-ComposeLoader.add_constructor("!override", lambda loader, node: loader.construct_mapping(node, deep=True))
-
-
-@dataclass
-class Container:
-    id: str
-    project: str
-    service: str
-    folder: str
-    config: dict
-    image_id: str
-    mounts: list[dict] = field(default_factory=list)
-    is_running: bool = False
-
-    def describe(self):
-        labels = {"project": self.project, "service": self.service, "oneoff": "False"}
-        ports = [
-            {"PublicPort": int(port), "PrivatePort": 80, "Type": "tcp"}
-            for port in (self.config.get("ports", ()) if self.is_running else ())
-        ]
-        return {
-            "Id": self.id,
-            "Names": [f"/{self.project}-{self.service}-1"],
-            "Labels": {LABEL + k: v for k, v in (labels | {"project.working_dir": self.folder}).items()},
-            "State": "running" if self.is_running else "exited",
-            "Status": "Up" if self.is_running else "Exited (137)",
-            "Image": self.config["image"],
-            "ImageID": self.image_id,
-            "Ports": ports,
-            "Mounts": self.mounts,
-        }
-
-    def inspect(self):
-        state = {
-            "Status": self.describe()["State"],
-            "ExitCode": 137,
-            "Pid": 0,
-            "Health": {"Status": "healthy"},
-        }
-        return {
-            "State": state,
-            "RestartCount": 0,
-            "HostConfig": {},
-            "Config": {"Image": self.config["image"]},
-        }
+VOLUME_MARK = "da7a"
+"""The end of the ID of an image that declares a volume, by which it keeps that under any tag."""
+OPTIONS = {
+    "exec": f"{EXEC_OPTIONS} --env-file=",
+    "load": "--quiet",
+    "logs": "--tail=",
+    "pull": "--platform=",
+    "rm": "--force|-f --volumes|-v",
+    "rmi": "--no-prune",
+    "system prune": "--all|-a --force|-f",
+    "volume create": "--label=",
+}
 
 
 class Engine:
-    """``root`` leads into the host's file system. ``on_start`` is called with each container that starts.
+    """``root`` leads into the host's file system. ``on_start`` is called with each container that starts,
+    while it runs; `Container` says how one fails, or ends. ``on_command`` gets the words of each command
+    before it is run, and may raise `DockerError`.
 
-    An image whose name ends in ``-volume`` declares the volume /data.
+    An image whose name ends in ``-volume`` declares the volume /data. Any image can be pulled, unless the
+    engine ``fails_to_pull``.
     """
 
     def __init__(self, name: str, root: Path):
         self.name, self.root, self.on_start = name, root, lambda container: None
+        self.on_command = lambda words: None
         self.containers: list[Container] = []
         self.volumes: dict[str, dict] = {}
         self.images: dict[str, str] = {}
-        self.fails_to_start, self._count, self._loaded = False, 0, set()
+        self.fails_to_start = self.fails_to_pull = False
+        self._count, self._loaded = 0, set()
 
     @property
     def stored(self):
@@ -93,74 +57,131 @@ class Engine:
     def locate(self, path) -> Path:
         return Path(f"{self.root}{path}")
 
-    def _make_id(self):
+    def make_id(self):
         self._count += 1
         return hashlib.sha256(f"{self.name} {self._count}".encode()).hexdigest()
 
     def answer(self, path):
         """Return the answer of the API to a GET; None for a 404."""
-        match path.partition("?")[0].split("/")[1:]:
-            case ["containers", "json"]:
-                return [c.describe() for c in self.containers if c.is_running or "all=1" in path]
+        route, _, query = path.partition("?")
+        match route.split("/")[1:]:
+            case ["containers", "json"] if query in ("", "all=1"):
+                return [self._describe(c) for c in reversed(self.containers) if c.is_running or query]
             case ["containers", key, "json"]:
-                return next((c.inspect() for c in self.containers if c.id == key), None)
+                return next((c.inspect() for c in self.containers if key in (c.id, c.name)), None)
             case ["volumes"]:
                 return {"Volumes": list(self.volumes.values())}
             case ["volumes", name]:
                 return self.volumes.get(name)
             case ["images", "json"]:
-                tags = {key: [name for name, own in self.images.items() if own == key] for key in self.stored}
-                return [{"Id": key, "RepoTags": names} for key, names in tags.items()]
-            case ["images", name, "json"]:
-                key = self.images.get(name) or (name in self.stored and name)
+                return [{"Id": key, "RepoTags": self._list_tags(key)} for key in sorted(self.stored)]
+            case ["images", *name, "json"]:
+                key = self.find_image("/".join(name))
                 fields = {"Id": key, "RootFS": {"Layers": [key]}, "Config": {}, "Architecture": "amd64"}
-                return fields if key else None
+                return fields | {"RepoTags": self._list_tags(key)} if key else None
             case ["info"]:
                 return {"DockerRootDir": DOCKER_ROOT}
         raise NotImplementedError(path)
 
-    def run(self, folder, *words) -> str:
-        """Run a command of `docker`, and return its output. Raises `DockerError`."""
-        options = [word for word in words if word.startswith("-")]
-        match [word for word in words if word not in options]:
-            case ["compose", "version"]:
-                return "2.40.3"
-            case ["compose", "config"] if "--format=json" in options:
-                services = self._read_project(folder)[1]
-                for body in services.values():
-                    body["volumes"] = [f"{source}:{target}" for target, source in body["volumes"].items()]
-                return json.dumps({"services": services})
-            case ["compose", "config"]:
-                return "\n".join(self._read_project(folder)[1])
-            case ["compose", "up", *services]:
-                self._start_services(folder, services, "--force-recreate" in options)
-            case ["compose", "stop", *_] | ["logs", _]:
-                pass
-            case ["stop", *ids]:
-                for container in self.containers:
-                    container.is_running &= container.id not in ids
-            case ["rm", *ids]:
-                self.remove_containers(ids, volumes="--volumes" in options)
-            case ["volume", "create", name]:
-                self.create_volume(name, dict(option[8:].split("=", 1) for option in options))
-            case ["volume", "rm", *names]:
+    def _describe(self, container):
+        has_tag = self.find_image(container.config["image"]) == container.image_id
+        return container.describe() | ({} if has_tag else {"Image": container.image_id})
+
+    def run(self, folder, *words, environment=None) -> str:
+        """Run a command of `docker`, and return its output or a `Script`. Raises `DockerError`."""
+        self.on_command(words)
+        if words[0] == "compose":
+            return run_compose(self, folder, words[1:], environment or {})
+        verb = " ".join(words[: (length := 2 if words[0] in ("volume", "system", "buildx") else 1)])
+        options, names = parse_options(words[length:], OPTIONS.get(verb, ""))
+        match [verb, *names]:
+            case ["start", _, *_]:
+                for container in map(self.find_container, names):
+                    self.start_container(container)
+            case ["stop", _, *_]:
+                for container in map(self.find_container, names):
+                    container.is_running = False
+            case ["rm", _, *_]:
+                ids = names if "force" in options else [self.find_container(name).id for name in names]
+                self.remove_containers(ids, volumes="volumes" in options, force="force" in options)
+            case ["logs", name]:
+                self.find_container(name)
+            case ["exec", name, *command]:
+                if not (container := self.find_container(name)).is_running:
+                    raise DockerError(f"container {name} is not running")
+                for file in options.get("env-file", ()):
+                    options.setdefault("env", []).extend(self.locate(file).read_text().splitlines())
+                return container.make_script(command, options, environment or {})
+            case ["volume create", name]:
+                self.create_volume(name, dict(label.split("=", 1) for label in options.get("label", ())))
+            case ["volume rm", _, *_]:
                 for name in names:
                     self.remove_volume(name)
+            case ["system prune"] if options.keys() == {"all", "force"}:
+                self.prune()
+            case ["buildx version"]:
+                raise DockerError("unknown command: docker buildx")
+            case _:
+                return self._run_on_images(verb, names)
+        return ""
+
+    def _run_on_images(self, verb, names):
+        match [verb, *names]:
             case ["pull", image]:
-                self.images[image] = f"sha256:{hashlib.sha256(image.encode()).hexdigest()}"
+                self.pull_image(image)
             case ["save", image]:
-                return image
+                return self._require_image(image)
             case ["load", image]:
                 self._loaded.add(image)
                 return f"Loaded image ID: {image}"
-            case ["rmi", *names]:
+            case ["rmi", _, *_]:
                 for name in names:
-                    self._loaded.discard(self.images.pop(name, name))
+                    self._remove_image(name)
             case ["tag", image, name]:
-                self.images[name] = image
+                self.images[name] = self._require_image(image)
             case _:
-                raise NotImplementedError(words)
+                raise NotImplementedError((verb, *names))
         return ""
+
+    def find_image(self, name):
+        """Return the ID for a name or an ID; "" if the host lacks it."""
+        return self.images.get(name) or (name if name in self.stored else "")
+
+    def _require_image(self, name):
+        if not (key := self.find_image(name)):
+            raise DockerError(f"No such image: {name}")
+        return key
+
+    def _list_tags(self, key):
+        return sorted(name for name, own in self.images.items() if own == key)
+
+    def declares_volume(self, image):
+        return image.partition(":")[0].endswith("-volume") or self.find_image(image).endswith(VOLUME_MARK)
+
+    def pull_image(self, image):
+        if self.fails_to_pull:
+            raise DockerError(f"the registry of {image} does not answer")
+        end = VOLUME_MARK if self.declares_volume(image) else "0000"
+        self.images[image] = f"sha256:{hashlib.sha256(image.encode()).hexdigest()[:60]}{end}"
+
+    def _remove_image(self, name):
+        key = self._require_image(name)
+        others = [tag for tag in self._list_tags(key) if tag != name]
+        if name == key and others[1:]:
+            raise DockerError("conflict: the image is referenced in multiple repositories")
+        if name != key and others:
+            del self.images[name]
+            return
+        if any(container.image_id == key for container in self.containers):
+            raise DockerError(f"conflict: a container is using the image {name}")
+        self.images = {tag: own for tag, own in self.images.items() if own != key}
+        self._loaded.discard(key)
+
+    def prune(self):
+        """Do what `docker system prune -af` does. Even an image that is in use keeps only one tag."""
+        self.remove_containers([container.id for container in self.containers if not container.is_running])
+        used = {container.image_id for container in self.containers}
+        self.images, self._loaded = {tag: key for key in used for tag in self._list_tags(key)[-1:]}, set()
 
     def create_volume(self, name, labels=None):
         path = f"{DOCKER_ROOT}/volumes/{name}/_data"
@@ -170,76 +191,53 @@ class Engine:
             self.volumes[name] = {"Name": name, "Mountpoint": path, **fields}
         return {"Type": "volume", "Name": name, "Source": path}
 
+    def _is_mounted(self, volume):
+        return any(mount.get("Name") == volume for container in self.containers for mount in container.mounts)
+
     def remove_volume(self, name):
-        if any(mount.get("Name") == name for container in self.containers for mount in container.mounts):
+        if name not in self.volumes:
+            raise DockerError(f"get {name}: no such volume")
+        if self._is_mounted(name):
             raise DockerError(f"volume {name} is in use")
         shutil.rmtree(self.locate(self.volumes.pop(name)["Mountpoint"]).parent)
 
-    def remove_containers(self, ids, *, volumes=False):
-        for container in [container for container in self.containers if container.id in ids]:
-            if container.is_running:
+    def find_container(self, key):
+        if not (
+            found := [container for container in self.containers if key in (container.id, container.name)]
+        ):
+            raise DockerError(f"No such container: {key}")
+        return found[0]
+
+    def create_container(self, project, service, folder, config, **more):
+        key, image_id = self.make_id(), self._require_image(config["image"])
+        container = Container(key, project, service, folder, config, image_id, PAST + self._count, **more)
+        self.containers.append(container)
+        return container
+
+    def start_container(self, container):
+        if container.is_running:
+            return
+        if self.fails_to_start:
+            raise DockerError("the container does not start")
+        taken = {port["PublicPort"] for other in self.containers if other.is_running for port in other.ports}
+        if any(port["PublicPort"] in taken for port in container.ports):
+            raise DockerError("port is already allocated")
+        container.is_running, container.starts = True, container.starts + 1
+        self.on_start(container)
+        if container.own_exit_code is not None and not container.is_one_off:
+            container.state, container.exit_code = "exited", container.own_exit_code
+            # The product reads this file of the engine, to tell a job from a server that was stopped.
+            (folder := self.locate(f"{STATE_FOLDER}/{container.id}")).mkdir(parents=True, exist_ok=True)
+            (folder / "config.v2.json").write_text(json.dumps({"HasBeenManuallyStopped": False}))
+
+    def remove_containers(self, ids, *, volumes=False, force=False):
+        for container in [c for c in self.containers if c.id in ids or c.name in ids]:
+            if container.is_running and not force:
                 raise DockerError("the container is running")
-            self.containers.remove(container)
-            for mount in container.mounts:
-                if volumes and mount.get("Name") and mount["Destination"] not in container.config["volumes"]:
+            container.is_running = False
+            self.containers = [other for other in self.containers if other is not container]
+            named = {mount["target"] for mount in container.config.get("volumes", ()) if mount.get("source")}
+            for mount in container.mounts if volumes else ():
+                is_anonymous = "Name" in mount and mount["Destination"] not in named
+                if is_anonymous and not self._is_mounted(mount["Name"]):
                     self.remove_volume(mount["Name"])
-
-    def _read_project(self, folder):
-        """Return the project's name, its services with their mounts by target, and its external volumes."""
-        lines = self.locate(f"{folder}/.env").read_text().splitlines()
-        variables = {key: text.strip('"') for key, _, text in (line.partition("=") for line in lines)}
-        services, external = {}, set()
-        for file in variables["COMPOSE_FILE"].split(":"):
-            document = yaml.load(self.locate(f"{folder}/{file}").read_text(), ComposeLoader)
-            external |= {name for name, body in document.get("volumes", {}).items() if body}
-            for name, body in document["services"].items():
-                if body is None:
-                    del services[name]
-                    continue
-                mounts = dict(reversed(text.split(":")[:2]) for text in body.get("volumes", ()))
-                before = services.get(name, {"volumes": {}})
-                services[name] = before | body | {"volumes": before["volumes"] | mounts}
-        return variables["COMPOSE_PROJECT_NAME"], services, external
-
-    def _start_services(self, folder, names, is_forced):
-        project, services, external = self._read_project(folder)
-        for name in names:
-            config = services[name]
-            old = next((c for c in self.containers if (c.project, c.service) == (project, name)), None)
-            container = Container(
-                self._make_id(), project, name, folder, config, self.images[config["image"]]
-            )
-            if (
-                old
-                and not is_forced
-                and (old.config, old.image_id, old.folder) == (config, container.image_id, folder)
-            ):
-                container = old
-            else:
-                container.mounts = [*self._make_mounts(container, external, old)]
-                self.containers = [*(c for c in self.containers if c is not old), container]
-            if self.fails_to_start and not container.is_running:
-                raise DockerError("the container does not start")
-            if not container.is_running:
-                container.is_running = True
-                self.on_start(container)
-
-    def _make_mounts(self, container, external, old):
-        wanted = container.config["volumes"]
-        for target, source in wanted.items():
-            if source.startswith((".", "/")):
-                path = os.path.normpath(os.path.join(container.folder, source))
-                self.locate(path).mkdir(parents=True, exist_ok=True)
-                mount = {"Type": "bind", "Source": path}
-            elif source not in external:
-                mount = self.create_volume(
-                    f"{container.project}_{source}", {LABEL + "project": container.project}
-                )
-            elif source in self.volumes:
-                mount = self.create_volume(source)
-            else:
-                raise DockerError(f"external volume {source} not found")
-            yield mount | {"Destination": target, "RW": True}
-        if container.config["image"].endswith("-volume") and "/data" not in wanted:
-            inherited = (m["Name"] for m in (old.mounts if old else ()) if m.get("Name"))
-            yield self.create_volume(next(inherited, self._make_id())) | {"Destination": "/data", "RW": True}

@@ -2,32 +2,43 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
+import shlex
 import socketserver
 import subprocess
 import sys
 import threading
+import traceback
 from pathlib import Path
 
-from tests.kernel.project_fleet.engine import DockerError, Engine
+from tests.kernel.project_fleet.compose_files import DockerError
+from tests.kernel.project_fleet.containers import Script
+from tests.kernel.project_fleet.engine import Engine
 
 from overweave.core.command import CommandResult
+from overweave.remote.agent import LOADER
 
 FOLDERS = ("/srv", "/mnt")
 KEEPER = 'for folder in /srv /mnt /run; do mount -t tmpfs none "$folder"; done; echo; exec cat'
 DOCKER = """\
 #!/bin/bash
 exec 3<>/dev/tcp/127.0.0.1/PORT
-[ "$1" != load ] || set -- "$@" "$(cat)"
-IFS=$'\\t'
-echo "$PWD$IFS$*" >&3
-read -r status <&3
-read -r -d '' output <&3
-[ "$status" = 0 ] || exec >&2
-echo -n "$output"
-exit "$status"
+[ "$1" != load ] || read -r archive
+echo "$$ $archive $PWD" >&3
+read -r -d '' script <&3
+exec 3>&-
+eval "${script:-exit 125}"
 """
+"""The engine finds the words and the environment in /proc, and answers with a script."""
+SKIP_SLEEPS = """\
+import time
+def skip(seconds):
+    skip.total += seconds
+skip.total, time.sleep, time.monotonic = 0, skip, lambda real=time.monotonic: real() + skip.total
+"""
+"""The hosts' program sleeps only to wait for containers, and these never change by themselves."""
 
 
 class ApiHandler(socketserver.StreamRequestHandler):
@@ -42,11 +53,32 @@ class ApiHandler(socketserver.StreamRequestHandler):
 
 class CommandHandler(socketserver.StreamRequestHandler):
     def handle(self):
+        if not (line := self.rfile.readline().decode()[:-1]):
+            return  # The caller was killed.
+        pid, archive, folder = line.split(" ", 2)
         try:
-            answer = "0\n" + self.server.host.engine.run(*self.rfile.readline().decode()[:-1].split("\t"))
+            words, variables = (_read_list(f"/proc/{pid}/{name}") for name in ("cmdline", "environ"))
+        except (FileNotFoundError, ProcessLookupError):
+            return
+        if not (words := [*words[2:], *filter(None, [archive])]):
+            return
+        environment = dict(variable.split("=", 1) for variable in variables)
+        try:
+            answer = self.server.host.engine.run(folder, *words, environment=environment)
+            script = answer if isinstance(answer, Script) else f"printf %s {shlex.quote(answer)}"
         except DockerError as e:
-            answer = f"1\n{e}"
-        self.wfile.write(answer.encode())
+            script = f"echo {shlex.quote(str(e))} >&2; exit 1"
+        except Exception as e:
+            # The product ignores the failure of some commands.
+            self.server.host.faults.append(fault := f"the fake `docker {shlex.join(words)}`: {e!r}")
+            traceback.print_exc()
+            script = f"echo {shlex.quote(fault)} >&2; exit 125"
+        with contextlib.suppress(ConnectionError):
+            self.wfile.write(script.encode())
+
+
+def _read_list(path):
+    return Path(path).read_bytes().decode().split("\0")[:-1]
 
 
 class Program:
@@ -79,7 +111,10 @@ class Program:
 
 
 class Host:
+    """``faults`` has the commands that its engine does not implement. They fail the test at `close`."""
+
     def __init__(self, name):
+        self.faults = []
         self.name, self.on_send, self.kills_programs = name, lambda data: data, False
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self._keeper = subprocess.Popen(
@@ -120,7 +155,8 @@ class Host:
         return [self._answers[query.words] for query in queries]
 
     def start(self, query):
-        self._programs.append(program := Program(self, self._open(query.words, stdin=subprocess.PIPE)))
+        words = [SKIP_SLEEPS + word if word == LOADER else word for word in query.words]
+        self._programs.append(program := Program(self, self._open(words, stdin=subprocess.PIPE)))
         program.process.stdin.write(query.stdin)
         return program
 
@@ -139,11 +175,16 @@ class Host:
                     texts[f"{folder}/{name}".removeprefix(str(self.root))] = Path(folder, name).read_text()
         return texts
 
-    def close(self):
+    def kill_programs(self):
+        """End the programs at once, wherever they are in their work."""
         for program in self._programs:
             program.process.kill()
             program.process.wait()
+
+    def close(self):
+        self.kill_programs()
         for server in self._servers:
             server.shutdown()
             server.server_close()
         self._keeper.communicate()
+        assert not self.faults, self.faults

@@ -1,0 +1,168 @@
+"""A container of the fake engine. It runs no program: its definition says how it behaves.
+
+| its definition has | when it starts, it |
+|---|---|
+| `command: "true"`, or `"false"` | exits with 0, or 1 |
+| `CRASH=1` in its environment | exits with 1, whatever its restart policy |
+| `HEALTH=bad` there, and a `healthcheck` | is unhealthy |
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import shlex
+import time
+from dataclasses import dataclass, field
+
+LABEL = "com.docker.compose."
+STATE_FOLDER = "/run/containers"
+PAST = int(time.time()) - 86400
+"""All containers seem to have started then, so that nothing waits for them to settle."""
+KILLED = 137
+UNHASHED = ("depends_on", "profiles", "pull_policy", "scale")
+EXEC_OPTIONS = "--interactive|-i --no-tty|--no-TTY|-T --user=|-u= --workdir=|-w= --env=|-e="
+
+
+class Script(str):
+    """A command's answer that is no output: `docker` runs it in a shell on the host, with its own streams."""
+
+
+def hash_config(config):
+    deploy = {key: value for key, value in config.get("deploy", {}).items() if key != "replicas"}
+    hashed = {key: value for key, value in config.items() if key not in UNHASHED and value}
+    return hashlib.sha256(json.dumps(hashed | {"deploy": deploy}, sort_keys=True).encode()).hexdigest()
+
+
+@dataclass(eq=False)
+class Container:
+    """``config`` is its service as `compose config` prints it, always with `environment` and
+    `network_mode`. ``starts`` counts how often it has started."""
+
+    id: str
+    project: str
+    service: str
+    folder: str
+    config: dict
+    image_id: str
+    created: int
+    number: int = 1
+    is_one_off: bool = False
+    mounts: list[dict] = field(default_factory=list)
+    networks: list[str] = field(default_factory=list)
+    state: str = "created"
+    exit_code: int = 0
+    starts: int = 0
+
+    @property
+    def name(self):
+        if self.is_one_off:
+            return f"{self.project}-{self.service}-run-{self.id[:12]}"
+        return self.config.get("container_name") or f"{self.project}-{self.service}-{self.number}"
+
+    @property
+    def is_running(self):
+        return self.state == "running"
+
+    @is_running.setter
+    def is_running(self, value):
+        if value != self.is_running:
+            self.state, self.exit_code = ("running", 0) if value else ("exited", KILLED)
+
+    @property
+    def own_exit_code(self):
+        """The code with which it exits at once; None for a server."""
+        if self.config["environment"].get("CRASH") == "1":
+            return 1
+        return {"true": 0, "false": 1}.get(" ".join(self.config.get("command", ())))
+
+    @property
+    def health(self):
+        check = self.config.get("healthcheck")
+        if not check or check.get("disable") or self.state == "created":
+            return ""
+        is_well = self.is_running and self.config["environment"].get("HEALTH") != "bad"
+        return "healthy" if is_well else "unhealthy"
+
+    @property
+    def ports(self):
+        return [
+            {"PublicPort": int(port["published"]), "PrivatePort": port["target"], "Type": port["protocol"]}
+            for port in self.config.get("ports", ())
+            if port.get("published") and not self.is_one_off
+        ]
+
+    @property
+    def labels(self):
+        own = {
+            "project": self.project,
+            "service": self.service,
+            "oneoff": str(self.is_one_off),
+            "container-number": str(self.number),
+            "config-hash": hash_config(self.config),
+            "project.working_dir": self.folder,
+        }
+        return self.config.get("labels", {}) | {LABEL + key: value for key, value in own.items()}
+
+    def describe(self):
+        statuses = {
+            "created": "Created",
+            "running": "Up 24 hours" + (f" ({self.health})" if self.health else ""),
+            "exited": f"Exited ({self.exit_code}) 24 hours ago",
+        }
+        return {
+            "Id": self.id,
+            "Names": [f"/{self.name}"],
+            "Created": self.created,
+            "Labels": self.labels,
+            "State": self.state,
+            "Status": statuses[self.state],
+            "Image": self.config["image"],
+            "ImageID": self.image_id,
+            "Ports": self.ports if self.is_running else [],
+            "Mounts": self.mounts,
+        }
+
+    def inspect(self):
+        past, never = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(PAST)), "0001-01-01T00:00:00Z"
+        state = {
+            "Status": self.state,
+            "Running": self.is_running,
+            "ExitCode": self.exit_code,
+            "Pid": 0,
+            "StartedAt": never if self.state == "created" else past,
+            "FinishedAt": past if self.state == "exited" else never,
+        }
+        return {
+            "Id": self.id,
+            "Name": f"/{self.name}",
+            "Image": self.image_id,
+            "State": state | ({"Health": {"Status": self.health, "Log": []}} if self.health else {}),
+            "RestartCount": 0,
+            "HostnamePath": f"{STATE_FOLDER}/{self.id}/hostname",
+            "HostConfig": {
+                "NetworkMode": self.networks[0],
+                "PortBindings": {
+                    f"{port['PrivatePort']}/{port['Type']}": [{"HostPort": str(port["PublicPort"])}]
+                    for port in self.ports
+                },
+            },
+            "Config": {"Image": self.config["image"], "Env": self._list_variables(), "Labels": self.labels},
+            "Mounts": self.mounts,
+            "NetworkSettings": {"Networks": {n: {"NetworkID": n, "IPAddress": ""} for n in self.networks}},
+        }
+
+    def _list_variables(self):
+        return [f"{name}={value}" for name, value in self.config["environment"].items() if value is not None]
+
+    def make_script(self, command, options, environment):
+        """Return the script for a command "in" the container. It sees the host's files, and runs in the
+        first mount, so it must use relative paths."""
+        if any(options.get("user", ())) or any(options.get("workdir", ())):
+            raise NotImplementedError(options)
+        given = (v if "=" in v else f"{v}={environment.get(v, '')}" for v in options.get("env", ()))
+        words = ("env", "-i", "PATH=/usr/bin:/bin", *self._list_variables(), *given, *command)
+        folder = shlex.quote(self.mounts[0]["Source"]) if self.mounts else '"$(mktemp -dp /run)"'
+        return Script(
+            f"cd {folder} && {shlex.join(words)}{'' if 'interactive' in options else ' < /dev/null'}"
+        )
