@@ -49,6 +49,7 @@ class CopyDetails(TypedDict, total=False):
     - ``mount_point``, ``inode``: where it was.
     - ``volume``: the name of an anonymous volume; ``is_named`` if the override mounts it by that name.
     - ``seal``: its fingerprint when it was copied or left, and the checksum of the copy, if there was one.
+    - ``lineage``: the parts of the seal of each move that has led to it, or has copied it.
     """
 
     mount_point: str
@@ -57,6 +58,7 @@ class CopyDetails(TypedDict, total=False):
     volume: str
     is_named: bool
     seal: list[str]
+    lineage: list[str]
 
 
 class Deployment(TypedDict):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import re
-from typing import Any
+from typing import Any, NamedTuple
 
-from overweave.agent.model.placement import OWN, is_anonymous, is_host_path, is_within
+from overweave.agent.model.placement import LEFT, OWN, is_anonymous, is_host_path, is_within
 
 from .data import NOT_DATA, locate_unfinished, measure_size
 from .frames import Failure
@@ -20,9 +20,33 @@ from .places import (
     locate_data,
 )
 from .project import HostProject, run_program
-from .state import get_label, get_name
+from .state import get_label, get_name, read_records
 
 ASIDE_SUFFIX = r"\.before-\d{8}-\d{6}-\d+"
+
+
+class Claim(NamedTuple):
+    """A place that another project of the host has recorded, with its mark."""
+
+    project: str
+    place: Place
+    mark: str
+
+
+def _list_claims(project: HostProject) -> list[Claim]:
+    others = (HostProject(name) for name in read_records() if name != project.name)
+    return [
+        Claim(other.name, locate_data(other, key), mark)
+        for other in others
+        for key, mark in other.record["data"].items()
+    ]
+
+
+def _overlaps(place: Place, other: Place) -> bool:
+    if not (place.path and other.path):
+        return False
+    # A monitor that mounts /var/lib has no claim to each volume.
+    return is_within(other.path, place.path) or (not place.volume and is_within(place.path, other.path))
 
 
 def _list_asides(path: str) -> list[str]:
@@ -35,7 +59,7 @@ def _list_asides(path: str) -> list[str]:
 
 def list_copies(project: HostProject) -> dict[str, Any]:
     """Return the fields of the tool's `DataState` and `Extent` by key."""
-    found = {}
+    found, claims = {}, _list_claims(project)
     # A path of the host that no service has used here is none of the project's.
     for key in (
         key for key in list_data_keys(project) if key in project.record["data"] or not is_host_path(key)
@@ -43,22 +67,32 @@ def list_copies(project: HostProject) -> dict[str, Any]:
         place = locate_data(project, key)
         path, is_local = place.path, bool(place.path) and not is_shared(key, place)
         unfinished = [locate_unfinished(path)] if is_local and os.path.isdir(locate_unfinished(path)) else []
+        asides = _list_asides(path) if is_local else []
+        needed_by = _find_need(project, key, place, claims) if is_local else ""
+        idle = [*asides, path] if is_local and not needed_by else asides
         extent = {
             "size": measure_size(path) if is_local else None,
-            "asides": {aside: measure_size(aside) for aside in (_list_asides(path) if is_local else ())},
+            "asides": {aside: measure_size(aside) for aside in asides},
             "unfinished": {folder: measure_size(folder) for folder in unfinished},
-            "needed_by": _find_need(project, key, place) if is_local else "",
+            "needed_by": needed_by,
+            "fingerprints": {top: compute_fingerprint(top) for top in idle},
+            "lineage": project.record["details"].get(key, {}).get("lineage", []),
+            "left_by": sorted({claim.project for claim in claims if _overlaps(place, claim.place)}),
+            "is_external": bool(place.volume and path) and not _is_own_volume(project, key, place),
         }
         found[key] = inspect_data(project, key), extent
     return found
 
 
-def _find_need(project: HostProject, key: str, place: Place) -> str:
+def _find_need(project: HostProject, key: str, place: Place, claims: list[Claim]) -> str:
     """Return what still needs a place, whatever its mark says; "" for nothing."""
     if users := list_users(project, place):
         return get_name(users[0][0])
     if is_within(project.record["folder"], place.path):
         return "the project's Compose files"
+    for claim in claims:
+        if claim.mark != LEFT and _overlaps(place, claim.place):
+            return f"the project {claim.project}"
     for other in (other for other, mark in project.record["data"].items() if mark == OWN and other != key):
         path = locate_data(project, other).path
         if path and (is_within(path, place.path) or is_within(place.path, path)):
@@ -66,17 +100,18 @@ def _find_need(project: HostProject, key: str, place: Place) -> str:
     return ""
 
 
-def remove_copy(project: HostProject, key: str, path: str) -> None:
-    """Remove an outdated copy, or a path that was set aside from it or left unfinished."""
+def remove_copy(project: HostProject, key: str, path: str, fingerprint: str) -> None:
+    """Remove an outdated copy, or a path that was set aside from it or left unfinished. ``fingerprint`` is
+    the one that it had in the list; "" for what is unfinished."""
     place = locate_data(project, key)
     is_main = path == place.path
     if not is_main and path not in (*_list_asides(place.path), locate_unfinished(place.path)):
         raise Failure(f"{path} is no copy of {key}")
-    if needed_by := _find_need(project, key, place if is_main else Place(path)):
+    claims = _list_claims(project) if is_main else []
+    if needed_by := _find_need(project, key, place if is_main else Place(path), claims):
         raise Failure(f"{path} is needed by {needed_by}")
-    seal = project.record["details"].get(key, {}).get("seal")
-    if is_main and seal and compute_fingerprint(path) != seal[0]:
-        raise Failure(f"{path} has changed since it was left behind")
+    if path != locate_unfinished(place.path) and compute_fingerprint(path) != fingerprint:
+        raise Failure(f"{path} has changed since it was listed", "", "`overweave data` shows its state")
     # The place itself may be a volume's folder, or a disk.
     is_emptied = is_main and os.path.isdir(path)
     for entry in (
@@ -92,9 +127,13 @@ def remove_copy(project: HostProject, key: str, path: str) -> None:
         _remove_empty_volume(project, key, place)
 
 
+def _is_own_volume(project: HostProject, key: str, place: Place) -> bool:
+    volume = project.engine.get(f"/volumes/{place.volume}") or {}
+    return is_anonymous(key) or get_label(volume, "project") == project.name
+
+
 def _remove_empty_volume(project: HostProject, key: str, place: Place) -> None:
     """Remove a volume of the project if its folder has nothing left, also beside the data."""
-    volume, folder = project.engine.get(f"/volumes/{place.volume}"), os.path.dirname(place.path)
-    is_ours = is_anonymous(key) or get_label(volume, "project") == project.name
-    if is_ours and not os.listdir(place.path) and len(os.listdir(folder)) == 1:
+    is_empty = not os.listdir(place.path) and len(os.listdir(os.path.dirname(place.path))) == 1
+    if is_empty and _is_own_volume(project, key, place):
         run_program("", "docker", "volume", "rm", place.volume)

@@ -41,6 +41,7 @@ class SentData(TypedDict):
 
     seal: list[str]
     shipped: dict[str, Any]
+    lineage: list[str]
 
 
 def locate_unfinished(path: str) -> str:
@@ -119,7 +120,8 @@ def send_data(project: HostProject, key: str) -> SentData:
     if compute_fingerprint(path) != fingerprint:
         raise Failure(f"{path} has changed while it was copied")
     shipped = {name[len(path) :]: entry for name, entry in project.manifest.items() if is_within(name, path)}
-    return {"seal": [fingerprint, checksum], "shipped": shipped}
+    lineage = project.record["details"].get(key, {}).get("lineage", [])
+    return {"seal": [fingerprint, checksum], "shipped": shipped, "lineage": [*lineage, fingerprint, checksum]}
 
 
 def receive_data(project: HostProject, key: str, labels: Mapping[str, str] | None) -> None:
@@ -153,7 +155,7 @@ def receive_data(project: HostProject, key: str, labels: Mapping[str, str] | Non
     run_program(f"{path} can't be written", "sync", "-f", path)
     project.record["data"][key] = ARRIVED
     project.record["details"][key] = CopyDetails(
-        volume=place.volume, seal=[compute_fingerprint(path), checksum]
+        volume=place.volume, seal=[compute_fingerprint(path), checksum], lineage=source["lineage"]
     )
     project.save_record()
 
@@ -218,6 +220,7 @@ def renew_place(project: HostProject, key: str, sets_aside: bool) -> None:
 
 def seal_data(project: HostProject, key: str, seal: list[str]) -> None:
     project.record["details"].setdefault(key, {})["seal"] = seal
+    project.record["details"][key].setdefault("lineage", []).extend(seal)
     project.save_record()
 
 

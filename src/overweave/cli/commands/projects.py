@@ -208,10 +208,13 @@ def exec_(
 
 @cluster_task(
     section=Section.INSPECT,
-    iterable=["compose", "env_file", "service"],
+    iterable=["compose", "env_file", "service", "discard"],
     help=PROJECT_HELP
     | SERVICE_HELP
-    | {"prune": "remove the copies that are left behind, unfinished or set aside, after asking"},
+    | {
+        "prune": "remove the outdated copies from which the data in use was copied, after asking",
+        "discard": "with --prune, also remove this copy that it would keep, as in HOST:PATH",
+    },
 )
 def data(
     c: FleetContext,
@@ -221,6 +224,7 @@ def data(
     env_file: list[str] | None = None,
     service: list[str] | None = None,
     prune: bool = False,
+    discard: list[str] | None = None,
 ) -> None:
     """
     Show where a project's data is.
@@ -234,8 +238,10 @@ def data(
     from overweave.cli.report.project_data import format_size, render_data, render_kept
     from overweave.overlay.changes import apply_plan
     from overweave.overlay.gather import gather_facts
-    from overweave.projects.data.listing import list_data, plan_pruning
+    from overweave.projects.data.listing import discard_copies, list_data, plan_pruning
 
+    if discard and not prune:
+        raise UsageError("--discard works only with --prune", hint="add --prune")
     # Only a removal takes the lock, so that the list also works during a move.
     with start_run(
         c, options if prune else replace(options, names=READING.names), skip_unreachable=True
@@ -252,6 +258,7 @@ def data(
         if not prune:
             run.show(render_data(rows), report())
             return
+        rows = discard_copies(rows, discard or ())
         plan, removed = plan_pruning(rows), [row for row in rows if not row.kept_because]
         size = f"{format_size(sum(row.size or 0 for row in removed))} in {format_count(len(removed), 'path')}"
         preview = Group(render_data(removed) if removed else Text("nothing to remove"), *render_kept(rows))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 
 from rich.console import Group, RenderableType
@@ -21,6 +22,8 @@ from overweave.projects.data.listing import (
 from .terminal import create_plain_table
 
 STYLES = {IN_USE: "", MISSING: "red", UNKNOWN: "red", UNFINISHED: "yellow"}
+MAX_HINT_LENGTH = 5000
+"""A path that is cut off can't be typed."""
 
 
 def format_size(size: int | None) -> str:
@@ -55,7 +58,10 @@ def render_data(rows: Sequence[DataRow]) -> RenderableType:
 
 
 def render_kept(rows: Sequence[DataRow]) -> Iterator[Text]:
-    """Yield a line for each outdated copy that --prune leaves."""
+    """Yield a line for each outdated copy that --prune leaves, and the way to remove it all the same."""
     for row in rows:
         if row.kept_because and row.state in (LEFT_BEHIND, UNFINISHED, SET_ASIDE):
             yield Text(to_safe_line(f"--prune keeps {_name_data(row)} on {row.host}: {row.kept_because}"))
+            if row.can_be_discarded:
+                words = f"--prune --discard {shlex.quote(row.address)}"
+                yield Text(to_safe_line(f"  -> `{words}` deletes it for good", MAX_HINT_LENGTH))

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 from overweave.agent.model.placement import ARRIVED, PARTIAL, DataPlace, is_host_path
 from overweave.agent.project.copies import list_copies
+from overweave.core.errors import Refused, UsageError
 from overweave.overlay.session import Session
 from overweave.projects.survey.facts import DataState, HostState, States
 from overweave.projects.survey.remote import RemoteProject
@@ -29,20 +30,39 @@ STATE_NAMES = {
     State.CHANGED: LEFT_BEHIND,
     State.FOREIGN: UNUSED,
 }
+ONLY_COPY = "it may be an only copy, since the data in use was not copied from it"
 
 
 class Extent(NamedTuple):
-    """The bytes of a copy, and of the paths beside it. ``needed_by`` keeps it from being removed."""
+    """The bytes of a copy and of the paths beside it, and what speaks against removing them.
+
+    - ``fingerprints``: of the copy, unless it is needed, and of the ``asides``.
+    - ``lineage``: as in `CopyDetails`.
+    - ``left_by``: the host's other projects that have recorded the place.
+    - ``is_external``: it is a volume that was not made for this project.
+    """
 
     size: int | None = None
     asides: Mapping[str, int] = {}
     unfinished: Mapping[str, int] = {}
     needed_by: str = ""
+    fingerprints: Mapping[str, str] = {}
+    lineage: Sequence[str] = ()
+    left_by: Sequence[str] = ()
+    is_external: bool = False
+
+
+class Verdict(NamedTuple):
+    """Why a path stays; "" if it need not. It ``can_be_discarded`` if only the user can tell whether it is
+    needed."""
+
+    kept_because: str = ""
+    can_be_discarded: bool = False
 
 
 class DataRow(NamedTuple):
     """One copy on one host. ``kept_because`` is "" if it is outdated, and nothing speaks against removing
-    it."""
+    it. ``can_be_discarded`` is that of a `Verdict`."""
 
     project: str
     services: Sequence[str]
@@ -52,6 +72,13 @@ class DataRow(NamedTuple):
     size: int | None
     state: str
     kept_because: str
+    can_be_discarded: bool
+    fingerprint: str
+
+    @property
+    def address(self) -> str:
+        """The word that names it after --discard."""
+        return f"{self.host}:{self.path}"
 
 
 def list_data(session: Session, project: str, surveyed: States) -> list[DataRow]:
@@ -67,13 +94,24 @@ def list_data(session: Session, project: str, surveyed: States) -> list[DataRow]
             )
 
     states, rows = session.each(surveyed, inspect_host).all(), list[DataRow]()
-    for key, place in recall_places(states, {}).items():
-        copies = find_copies(states, key, place, is_writable=bool(place["mounts"])).values()
-        users = (user.service for copy in copies for user in copy.data.users)
+    places = recall_places(states, {})
+    copies = {
+        key: find_copies(states, key, place, is_writable=bool(place["mounts"])).values()
+        for key, place in places.items()
+    }
+    # Of all keys, since data may have moved into another volume.
+    valid = ((copy.host, key) for key in places for copy in copies[key] if copy.state is State.VALID)
+    lineage = {digest for where in valid for digest in extents.get(where, Extent()).lineage}
+    for key, place in places.items():
+        users = (user.service for copy in copies[key] for user in copy.data.users)
         services = sorted({name for name, _ in place["mounts"]} or {*users})
-        doubt = _find_doubt(place, [copy.state for copy in copies])
-        for copy in copies:
-            for found in _list_paths(key, place, copy, extents.get((copy.host, key), Extent()), doubt):
+        doubt = _find_doubt(place, [copy.state for copy in copies[key]])
+        for copy in copies[key]:
+            extent = extents.get((copy.host, key), Extent())
+            for path, size, state, verdict in _list_paths(key, place, copy, extent, lineage):
+                is_outdated = state in (LEFT_BEHIND, UNFINISHED, SET_ASIDE)
+                reason, can_be_discarded = Verdict(doubt) if doubt and is_outdated else verdict
+                found = path, size, state, reason, can_be_discarded, extent.fingerprints.get(path, "")
                 rows.append(DataRow(project, services, key, copy.host, *found))
     return sorted(rows, key=lambda row: (row.services, row.key, row.state != IN_USE))
 
@@ -88,34 +126,60 @@ def _find_doubt(place: DataPlace, states: Sequence[State]) -> str:
 
 
 def _list_paths(
-    key: str, place: DataPlace, copy: Copy, extent: Extent, doubt: str
-) -> Iterator[tuple[str, int | None, str, str]]:
-    """Yield the last four fields of each of a host's rows."""
+    key: str, place: DataPlace, copy: Copy, extent: Extent, lineage: Collection[str]
+) -> Iterator[tuple[str, int | None, str, Verdict]]:
+    """Yield the path, size and state of each of a host's rows. ``lineage`` is that of the valid copies."""
     state = STATE_NAMES.get(copy.state, "")
     if state == LEFT_BEHIND and (copy.host in place["next"] or copy.mark in (PARTIAL, ARRIVED)):
         state = UNFINISHED
     is_dull = copy.state is State.EMPTY and not (place["mounts"] and copy.data.exists)
     if state and not is_dull:
         is_outdated = state in (LEFT_BEHIND, UNFINISHED)
-        reason = (doubt or _find_own_reason(key, copy, extent)) if is_outdated else "it is not outdated"
-        yield copy.data.path, extent.size if copy.data.exists else None, state, reason
-    yield from ((path, size, UNFINISHED, doubt) for path, size in extent.unfinished.items())
-    yield from ((path, size, SET_ASIDE, doubt) for path, size in extent.asides.items())
+        verdict = _judge_copy(key, copy, extent, lineage) if is_outdated else Verdict("it is not outdated")
+        yield copy.data.path, extent.size if copy.data.exists else None, state, verdict
+    yield from ((path, size, UNFINISHED, Verdict()) for path, size in extent.unfinished.items())
+    for path, size in extent.asides.items():
+        # Renaming has kept its fingerprint.
+        was_copied = extent.fingerprints[path] in lineage
+        yield path, size, SET_ASIDE, Verdict() if was_copied else Verdict(ONLY_COPY, True)
 
 
-def _find_own_reason(key: str, copy: Copy, extent: Extent) -> str:
-    if copy.state is State.CHANGED:
-        return "somebody may have changed it since"
+def _judge_copy(key: str, copy: Copy, extent: Extent, lineage: Collection[str]) -> Verdict:
+    """Let an outdated copy go only if it is the project's alone, and a valid one has descended from it."""
     if extent.needed_by:
-        return f"it is needed by {extent.needed_by}"
+        return Verdict(f"it is needed by {extent.needed_by}")
+    if copy.data.obstacle:
+        return Verdict(copy.data.obstacle)
+    if copy.state is State.CHANGED:
+        return Verdict("somebody may have changed it since", not is_host_path(key))
+    # It may be /var/log, so nobody is told how to empty it.
     if is_host_path(key) and not copy.data.checksum:
-        return "it is a path of the host that was never copied"
-    return copy.data.obstacle
+        return Verdict("it is a path of the host that was never copied")
+    if extent.left_by:
+        return Verdict(f"{', '.join(extent.left_by)} has left data in it, too", True)
+    if extent.is_external:
+        return Verdict("it is an external volume, which may not be this project's alone", True)
+    return Verdict() if copy.data.checksum in lineage else Verdict(ONLY_COPY, True)
+
+
+def discard_copies(rows: Sequence[DataRow], addresses: Collection[str]) -> list[DataRow]:
+    """Return the rows, with nothing that keeps those that the user gives up. Raises `UsageError` for an
+    unknown address, and `Refused` for a copy that must stay."""
+    for address in addresses:
+        if not (named := [row for row in rows if row.address == address]):
+            raise UsageError(
+                f"--discard {address} names no copy", hint="`overweave data` prints the words for each"
+            )
+        for row in (row for row in named if row.kept_because and not row.can_be_discarded):
+            raise Refused(f"{address} can't be discarded: {row.kept_because}", hint="see `overweave data`")
+    return [row._replace(kept_because="") if row.address in addresses else row for row in rows]
 
 
 def plan_pruning(rows: Sequence[DataRow]) -> Plan:
     steps = (
-        RemoveCopy(row.host, f"it is {row.state}", RemoteProject(row.project), row.key, row.path)
+        RemoveCopy(
+            row.host, f"it is {row.state}", RemoteProject(row.project), row.key, row.path, row.fingerprint
+        )
         for row in rows
         if not row.kept_because
     )

@@ -145,9 +145,10 @@ class RemoveCopy(ProjectStep):
 
     key: str
     path: str
+    fingerprint: str
 
     def __str__(self) -> str:
         return f"remove {self.path}"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, remove_copy, key=self.key, path=self.path)
+        self._call(context, remove_copy, key=self.key, path=self.path, fingerprint=self.fingerprint)
