@@ -2,26 +2,39 @@
 
 from __future__ import annotations
 
+import json
 import os
 import tempfile
 
 from overweave.agent.model.needs import JOB
 from overweave.agent.model.placement import STATE_FOLDER
 
+from .overrides import override_services
 from .project import HostProject, receive_input, run_program, send_output
-from .state import get_label
 from .waiting import Expectation, await_container
 
+TIES = ("depends_on", "links", "volumes_from", "network_mode", "pid", "ipc")
+"""The settings from which Compose takes dependencies. `compose start` has no --no-deps."""
 
-def start_containers(project: HostProject, services: list[str], restarts: bool, seconds: float) -> None:
-    """Start or restart the services' containers, and wait for them."""
-    verb = ("restart", "--no-deps") if restarts else ("start",)
-    failure = f"Compose can't {verb[0]} {', '.join(services)}"
-    run_program(failure, *project.compose_command, *verb, "--", *services, folder=project.compose_folder)
-    for entry in project.list_entries(services):
-        service = get_label(entry, "service")
-        role = JOB if service in project.record["placement"]["jobs"] else ""
-        await_container(project, entry["Id"], service, Expectation(role), seconds)
+
+def start_containers(project: HostProject, service: str, restarts: bool, seconds: float) -> None:
+    """Start or restart a service's containers and no others, and wait for them."""
+    verb, ids = "restart" if restarts else "start", [entry["Id"] for entry in project.list_entries([service])]
+    if service in json.loads(project.render_files()).get("services", ()):
+        # Unlike Docker, Compose runs the service's hooks.
+        with override_services(project, {service: [f"{key}: !reset null" for key in TIES]}) as variables:
+            command = ("docker", "compose", verb, *["--no-deps"] * restarts, "--", service)
+            run_program(
+                f"Compose can't {verb} {service}",
+                *command,
+                folder=project.compose_folder,
+                variables=variables,
+            )
+    else:
+        run_program(f"Docker can't {verb} {service}", "docker", verb, *ids)
+    role = JOB if service in project.record["placement"]["jobs"] else ""
+    for container_id in ids:
+        await_container(project, container_id, service, Expectation(role), seconds)
 
 
 def send_container_files(project: HostProject, container: str, path: str, options: list[str]) -> None:

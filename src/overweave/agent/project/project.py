@@ -85,10 +85,6 @@ class HostProject:
             else "/"
         )
 
-    @property
-    def compose_command(self) -> tuple[str, ...]:
-        return ("docker", "compose", *(("-p", self.name) if self.compose_folder == "/" else ()))
-
     def render_files(self) -> str:
         """Return this host's part of the project as Compose resolves it, in JSON."""
         if self.compose_folder == "/":

@@ -99,6 +99,11 @@ def _store_content(name: str, target: str, *, may_link: bool) -> None:
         os.replace(f"{target}.new", target)
 
 
+def digest_settings(settings: str, content: str) -> str:
+    """Return `Version.settings` for these fields of `Started`."""
+    return hashlib.sha256((settings + content).encode()).hexdigest()
+
+
 def _describe_version(project: HostProject, service: str, images: Sequence[str]) -> HostVersion:
     last, entries = project.record["started"][service], project.list_entries([service])
     files = [
@@ -111,7 +116,7 @@ def _describe_version(project: HostProject, service: str, images: Sequence[str])
     if entries:
         named[""] = entries[0]["ImageID"]
     return {
-        "settings": hashlib.sha256((last["settings"] + last["content"]).encode()).hexdigest(),
+        "settings": digest_settings(last["settings"], last["content"]),
         "files": hashlib.sha256(json.dumps(files).encode()).hexdigest(),
         "has_ended": {entry["State"] for entry in entries} == {"exited"},
         "images": {key: inspect_image(project, name).content for key, name in named.items()},

@@ -30,6 +30,7 @@ from overweave.core.errors import Refused, UsageError
 from overweave.core.grouping import group_by_key
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.session import Session
 from overweave.projects.daily.console import run_in_container
 from overweave.projects.daily.control import plan_start, plan_stop
 from overweave.projects.daily.file_copies import copy_into_containers, copy_out_of_container
@@ -47,7 +48,7 @@ def _control_services(
     options: Options,
     selection: Selection,
     services: list[str],
-    plan_project: Callable[[str, States, list[str]], Iterable[Stage]],
+    plan_project: Callable[[Session, str, States, list[str]], Iterable[Stage]],
     outcome: str,
 ) -> None:
     with start_run(c, options, skip_unreachable=True) as task:
@@ -59,7 +60,7 @@ def _control_services(
                 service for state in states.values() for service in state.record["placement"]["services"]
             )
             if (named := [service for service in services if service in known]) or not services:
-                stages += plan_project(name, states, named)
+                stages += plan_project(task.session, name, states, named)
         plan = make_plan(*stages)
         if options.dry_run or not plan:
             task.show_plan(plan)
@@ -92,7 +93,8 @@ def stop(
 
     Example: overweave stop worker
     """
-    _control_services(c, options, Selection(compose, project, env_file), service or [], plan_stop, "stopped")
+    selection = Selection(compose, project, env_file)
+    _control_services(c, options, selection, service or [], lambda _, *rest: plan_stop(*rest), "stopped")
 
 
 @cluster_task(section=Section.CHANGE, iterable=LISTS, help=WAITING_HELP)
@@ -107,6 +109,8 @@ def start(
 ) -> None:
     """
     Start a project's stopped containers, and wait for them.
+
+    It starts no dependency, and no container that differs from the running release.
 
     Example: overweave start worker
     """

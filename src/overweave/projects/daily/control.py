@@ -1,17 +1,22 @@
-"""Plans `stop`, `start` and `restart`, which leave the containers as they are. Pure."""
+"""Plans `stop`, `start` and `restart`, which leave the containers as they are."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from shlex import quote
 
 from overweave.agent.project.control import start_containers
-from overweave.core.errors import Refused
+from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
+from overweave.overlay.session import Session
+from overweave.projects.releases.history import find_history
 from overweave.projects.steps.services import ServiceStep, StopServices
 from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
 from overweave.remote.steps.context import StepContext
+
+from .running_release import describe_mismatch, is_job
 
 WHY = "you have said so"
 
@@ -25,13 +30,8 @@ class StartContainers(ServiceStep):
         return f"{'restart' if self.is_restart else 'start'} {', '.join(self.services)}"
 
     def run(self, context: StepContext) -> None:
-        self._call(
-            context,
-            start_containers,
-            services=list(self.services),
-            restarts=self.is_restart,
-            seconds=self.seconds,
-        )
+        (service,) = self.services
+        self._call(context, start_containers, service, restarts=self.is_restart, seconds=self.seconds)
 
 
 def _list_in_order(states: States, named: Collection[str]) -> list[str]:
@@ -55,11 +55,33 @@ def plan_stop(project: str, states: States, named: Collection[str]) -> Iterator[
 
 
 def plan_start(
-    project: str, states: States, named: Collection[str], seconds: float, *, restarts: bool
-) -> Iterator[Stage]:
-    """Yield the stages that start services where they are placed. A restart goes host by host, and includes
-    the services that restart with the named ones. Raises `Refused` for a named one without a container."""
-    placed = find_placement(states)["services"]
+    session: Session, project: str, states: States, named: Collection[str], seconds: float, *, restarts: bool
+) -> list[Stage]:
+    """Return the stages that start services where they are placed. A restart goes host by host, and includes
+    the services that restart with the named ones.
+
+    Raises `Refused` for a named service without a container of the running release.
+    """
+    starts: dict[str, list[str]] = {}
+    refusals = []
+    for name, hosts in _choose_hosts(project, states, named, restarts=restarts).items():
+        for host in hosts:
+            if not (mismatch := describe_mismatch(states, host, name)):
+                starts.setdefault(name, []).append(host)
+            elif name in named:
+                hint = _advise_on_mismatch(project, states, name)
+                refusals.append(Refused(f"the container of {name} {mismatch}", host=host, hint=hint))
+            else:
+                session.progress(host, f"warning: {name} is not started: its container {mismatch}")
+    raise_refusals(refusals)
+    return list(_plan_stages(project, states, starts, seconds, restarts=restarts))
+
+
+def _choose_hosts(
+    project: str, states: States, named: Collection[str], *, restarts: bool
+) -> dict[str, list[str]]:
+    """Return the hosts on which each service has something to start, in the order of the services."""
+    placed, chosen = find_placement(states)["services"], {}
     followers = _list_followers(states, named) if restarts else ()
     for name in _list_in_order(states, named and {*named, *followers}):
         hosts = [
@@ -67,23 +89,41 @@ def plan_start(
         ]
         if not hosts and name in named:
             raise Refused(
-                f"service {name} has no container where it is placed", hint="`overweave up` creates it"
+                f"service {name} has no container where it is placed",
+                hint=f"`overweave up -p {project} {quote(name)}` creates it",
             )
-        if placed and name not in (*placed, *named):
-            continue
-        steps = [
-            StartContainers(
-                host,
-                WHY,
-                RemoteProject(project),
-                [name],
-                states[host].list_running([name]) * restarts,
-                restarts,
-                seconds,
+        if not placed or name in (*placed, *named):
+            chosen[name] = [
+                host
+                for host in hosts
+                if restarts
+                or not all(container.is_running for container in states[host].list_containers(name))
+            ]
+    return chosen
+
+
+def _advise_on_mismatch(project: str, states: States, service: str) -> str:
+    history, words = find_history(states), f"-p {project} {quote(service)}"
+    if service not in history["running"]:
+        return f"if your files have it, `overweave up {words}` deploys it"
+    deploy = f"`overweave up {words}` deploys it from your files"
+    if service in history["unfinished"]:
+        return f"{deploy}; `overweave rollback -p {project}` takes back the unfinished update"
+    if is_job(states, service):
+        return f"`overweave run {words}` runs it as the running release has it; {deploy}"
+    return deploy
+
+
+def _plan_stages(
+    project: str, states: States, starts: Mapping[str, Sequence[str]], seconds: float, *, restarts: bool
+) -> Iterator[Stage]:
+    for name, hosts in starts.items():
+        steps = []
+        for host in hosts:
+            interrupted = states[host].list_running([name]) if restarts else ()
+            steps.append(
+                StartContainers(host, WHY, RemoteProject(project), [name], interrupted, restarts, seconds)
             )
-            for host in hosts
-            if restarts or not all(container.is_running for container in states[host].list_containers(name))
-        ]
         yield from (Stage(name, (step,)) for step in steps) if restarts else [Stage(name, tuple(steps))]
 
 

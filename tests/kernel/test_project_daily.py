@@ -1,0 +1,105 @@
+"""`start`, `restart` and `run` keep to the running release, and to the rules for data."""
+
+import json
+import re
+from dataclasses import replace
+
+import pytest
+from tests.kernel.project_fleet import tool
+from tests.kernel.test_project_data import Shop
+
+from overweave.core.errors import OverweaveError
+from overweave.projects.daily.control import plan_start
+from overweave.projects.survey.facts import survey_fleet
+
+pytestmark = pytest.mark.kernel
+
+
+@pytest.fixture
+def shop(project_hosts, tmp_path):
+    return Shop(project_hosts, tmp_path / "shop")
+
+
+def write_services(shop, **services):
+    shop.folder.mkdir(exist_ok=True)
+    (shop.folder / "compose.yaml").write_text(json.dumps({"services": services}))
+
+
+def deploy_worker(shop, **job):
+    """Run `up` for a worker on c that waits for a job there."""
+    waiting = {"migrate": {"condition": "service_completed_successfully"}}
+    write_services(
+        shop,
+        migrate={"image": "app", "command": ["true"], **job},
+        worker={"image": "app", "depends_on": waiting},
+    )
+    shop.up("--place=migrate=c --place=worker=c")
+
+
+def roll_back(shop):
+    for planned in tool.iter_rollback_plans(shop.hosts):
+        tool.run_steps(shop.hosts, planned.plan.steps)
+
+
+def survey(shop, notes):
+    session = replace(tool.open_session(shop.hosts), progress=lambda host, note: notes.append(str(note)))
+    return session, "shop", survey_fleet(session)[0]["shop"]
+
+
+def start(shop, *named, restarts=False):
+    """Return the notes."""
+    notes = []
+    stages = plan_start(*survey(shop, notes), named, 5, restarts=restarts)
+    tool.run_steps(shop.hosts, [step for stage in stages for step in stage.steps])
+    return notes
+
+
+def refuse(work, *arguments, **options):
+    with pytest.raises(OverweaveError) as raised:
+        work(*arguments, **options)
+    assert raised.value.exit_code == 4
+    return str(raised.value)
+
+
+def type_up(shop, refusal):
+    """Type the first `up` that a refusal advises."""
+    words = re.search(r"`overweave up -p shop ?([^`]*)`", refusal)[1]
+    shop.up(re.sub(r"(--\S+) ", r"\1=", words) if words.startswith("--") else "")
+
+
+def test_start_does_not_run_the_job_that_a_service_waits_for(shop):
+    deploy_worker(shop)
+    worker, job = shop.find(shop.c, "worker"), shop.find(shop.c, "migrate")
+    worker.is_running, runs = False, job.starts
+    start(shop, "worker")
+    assert (worker.is_running, job.starts) == (True, runs)
+
+
+def test_start_works_where_a_dependency_has_no_container(shop):
+    deploy_worker(shop)
+    shop.c.engine.containers.remove(shop.find(shop.c, "migrate"))
+    (worker := shop.find(shop.c, "worker")).is_running = False
+    start(shop, "worker")
+    assert worker.is_running
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("change", [{"image": "bad"}, {"environment": {"BAD": "1"}}])
+def test_job_of_a_rejected_release_is_skipped_or_refused(shop, change, restarts):
+    deploy_worker(shop)
+    deploy_worker(shop, **change)
+    roll_back(shop)
+    worker, job = shop.find(shop.c, "worker"), shop.find(shop.c, "migrate")
+    worker.is_running, runs = False, job.starts
+    assert "migrate is not started" in " ".join(start(shop, restarts=restarts))
+    assert "`overweave run -p shop migrate`" in refuse(start, shop, "migrate", restarts=restarts)
+    assert (worker.is_running, job.starts) == (True, runs)
+
+
+def test_service_that_a_rollback_has_returned_can_be_stopped_and_started(shop):
+    for version in "12":
+        write_services(shop, api={"image": f"api{version}", "environment": {"V": version}})
+        shop.up("--place=api=c")
+    roll_back(shop)
+    (api := shop.find(shop.c, "api")).is_running = False
+    assert (start(shop, "api"), api.is_running) == ([], True)
