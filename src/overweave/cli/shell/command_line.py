@@ -10,7 +10,7 @@ import shlex
 import signal
 import sys
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -28,10 +28,14 @@ from overweave.core.errors import UsageError
 
 from . import completion, habits, help, typos
 from .collection import RUNBOOK, collect, merge_tasks
+from .leading_options import LeadingOptions, split_leading_options
 
 TAGLINE = "Overweave: one network for containers on many Docker hosts, tested pair by pair."
 SUDO_PROMPT_OPTION = "prompt-for-sudo-password"
 CORE_HELP = {
+    "config": "A configuration of Fabric. After -f, a Compose file also works, as in Compose.",
+    "pty": "Use a pty for shell commands. With a name, -p chooses the project, as in Compose; "
+    "--env-file and --profile may also stand before the task.",
     "dry": "Change nothing: tasks of the fleet show plans, others echo commands.",
     SUDO_PROMPT_OPTION: "Ask once for the password of sudo on the hosts. Without a terminal, "
     "set FABRIC_SUDO_PASSWORD.",
@@ -141,12 +145,13 @@ class CommandLine(Program):
 
     def parse_tasks(self) -> None:
         """Parse the tasks and their options, accepting forms that Invoke does not, such as `help TASK`."""
-        self.core.command = _extract_shell_command(self.argv)
         if self.adds_tasks:
             # With `auto_dash_names: false`, users type our tasks with underscores.
             words = [word.replace("_", "-") for word in self.argv[1:]]
             merge_tasks(collect(Path(self.collection.loaded_from), words), self.collection)
         tasks, plain = self._list_task_words(), self._list_plain_tasks()
+        leading = self._take_leading_options(tasks, plain)
+        self.core.command = _extract_shell_command(self.argv)
         typed = habits.expand_short_names(self.core.unparsed, tasks)
         if isinstance(self.args.help.value, str):
             self.args.help.set_value(habits.expand_short_names([self.args.help.value], tasks)[0], cast=False)
@@ -163,6 +168,33 @@ class CommandLine(Program):
         self.core.unparsed = [] if topic is not None else habits.normalise_arguments(typed, tasks, plain)
         with self._explain_parse_errors():
             super().parse_tasks()
+        if not (topic is not None or any(self.args[name].value for name in ("help", "list", "complete"))):
+            with self._explain_parse_errors():
+                self._pass_leading_options(leading)
+
+    def _take_leading_options(self, tasks: set[str], plain: set[str]) -> LeadingOptions:
+        """Remove Compose's options before the task, and parse the global options again without them. `fab`
+        has parsed those before it has loaded us."""
+        takes_value = _list_value_flags(self.initial_context.args.values())
+        with self._explain_parse_errors():
+            leading, words = split_leading_options(self.argv[1:], takes_value, tasks, plain)
+            if leading.typed:
+                self.argv = [self.argv[0], *words]
+                self.parse_core_args()
+        return leading
+
+    def _pass_leading_options(self, leading: LeadingOptions) -> None:
+        """Give Compose's options to the tasks, and a configuration after -f to Fabric."""
+        config = self.args.config
+        if config.value and not any(word.partition("=")[0] == "--config" for word in self.argv):
+            # Invoke also takes an -f after the task.
+            leading.typed.append(("-f", config.value))
+            config.set_value(None, cast=False)
+        plain = self._list_plain_tasks()
+        ours = [task for task in self.tasks if task.name not in plain]
+        if file := leading.take_config(ours):
+            config.value = file
+        leading.pass_to_tasks(ours)
 
     def _translate_compose_words(self, words: list[str], tasks: set[str], plain: set[str]) -> list[str]:
         """Let the tasks for projects take their arguments as Compose does."""
@@ -172,16 +204,10 @@ class CommandLine(Program):
         own = self.collection[words[index]].get_arguments()
         if not {"compose", "project"} <= {argument.name for argument in own}:
             return words  # A user's task of that name.
-        takes_value = {
-            to_flag(name)
-            for argument in (*self.core_args(), *own)
-            if argument.takes_value
-            for name in argument.names
-        }
-        try:
-            translated, command = habits.translate_compose_words(words[index:], takes_value)
-        except UsageError as e:
-            raise _make_usage_exit(e) from None
+        with self._explain_parse_errors():
+            translated, command = habits.translate_compose_words(
+                words[index:], _list_value_flags((*self.core_args(), *own))
+            )
         if words[index] in habits.COMMAND_TASKS:
             rest = self.argv[self.argv.index("--") :] if "--" in self.argv else []
             self.core.command = shlex.join([*command, *rest] if command else rest[1:])
@@ -249,11 +275,17 @@ class CommandLine(Program):
                 error = typos.explain_parse_error(
                     e, self.binary, task_names, self.initial_context.flag_names()
                 )
+        except UsageError as e:
+            error = e
         except ValueError as e:
             error = typos.explain_invalid_number(e, self.argv, self.binary)
         else:
             return
         raise _make_usage_exit(error) from None
+
+
+def _list_value_flags(arguments: Iterable[Argument]) -> set[str]:
+    return {to_flag(name) for argument in arguments if argument.takes_value for name in argument.names}
 
 
 def _extract_shell_command(argv: Sequence[str]) -> str:

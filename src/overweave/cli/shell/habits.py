@@ -38,6 +38,7 @@ COMPOSE_FLAGS = {
     },
 }
 """Compose's options by task, with ours for them; "" for what the task does anyway."""
+PROJECT_FLAGS = {"-p": "--project", "--project-name": "--project", "--file": "--compose"}
 COMMAND_TASKS = ("exec", "run")
 PULL_WORDS = (["always"], ["missing"], ["never"], ["policy"])
 
@@ -56,7 +57,7 @@ def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -
     """Rewrite a task of `COMPOSE_FLAGS` with its arguments. Also return the command of `exec` or `run`, which
     needs no ``--``. A service may have the name of a task, such as migrate, so no other task can follow."""
     task, *rest = words
-    flags, translated, has_service = COMPOSE_FLAGS[task] | {"-p": "--project"}, [task], False
+    flags, translated, has_service = COMPOSE_FLAGS[task] | PROJECT_FLAGS, [task], False
     while rest:
         word = rest.pop(0)
         if (
@@ -68,7 +69,8 @@ def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -
         if task == "up" and (word.startswith("--pull=") or (word == "--pull" and rest[:1] in PULL_WORDS)):
             translated += _translate_pull(word.partition("=")[2] or rest.pop(0))
         elif word.startswith("-") and (task, word) != ("cp", "-"):
-            flag = flags.get(word, word)
+            name, equals, value = word.partition("=")
+            flag = f"{flags[name]}={value}" if equals and flags.get(name) else flags.get(word, word)
             has_value = flag in takes_value and rest and (rest[0] == "-" or not rest[0].startswith("-"))
             if has_value and flag == MOVE_FLAG:
                 translated.append(f"{flag}={rest.pop(0)}")
