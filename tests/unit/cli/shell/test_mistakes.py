@@ -11,6 +11,7 @@ import fabric
 import pytest
 from fabric.main import Fab
 
+from overweave import __version__
 from overweave.cli.execution.executor import FleetExecutor
 from overweave.cli.execution.options import HELP
 from overweave.cli.fabric_program import OverweaveProgram
@@ -168,7 +169,7 @@ def test_usage_error_strips_terminal_escapes():
 
 
 def test_version_option_prints_name_and_version():
-    assert run_cli("--version") == (0, "overweave 0.1.0\n", "")
+    assert run_cli("--version") == (0, f"overweave {__version__}\n", "")
 
 
 def test_typo_suggestions_match_by_prefix_or_similarity():
