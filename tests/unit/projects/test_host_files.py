@@ -8,15 +8,26 @@ import sys
 
 import pytest
 
-from overweave.agent.model.shipping import CONTROL, DATABASE, FOLDER, READ_ONLY, REPLACE, WRITABLE, WRITE
+from overweave.agent.model.shipping import (
+    CONTROL,
+    DATABASE,
+    FOLDER,
+    READ_ONLY,
+    REPLACE,
+    WRITABLE,
+    WRITE,
+    WantedFile,
+    decode_manifest,
+)
 from overweave.agent.project.file_actions import choose_actions
 from overweave.agent.project.frames import DATA, END, encode_frame
 
 APPLY_ACTIONS = """\
 import json, sys
+from overweave.agent.model.shipping import decode_manifest, decode_wanted_files
 from overweave.agent.project.files import apply_actions
-manifest, *others = json.loads(sys.argv[1])
-apply_actions(manifest, *others)
+manifest, files, *others = json.loads(sys.argv[1])
+apply_actions(manifest := decode_manifest(manifest), decode_wanted_files(files), *others)
 print()
 print(json.dumps(manifest))
 """
@@ -31,7 +42,9 @@ def ship(tmp_path):
     def ship_texts(texts, kind=WRITABLE, meanwhile=lambda: None, **named):
         contents = {str(top / name): text and text.encode() for name, text in ({"": None} | texts).items()}
         wanted = {
-            path: [hashlib.sha256(data).hexdigest() if data else FOLDER, 0o755, os.getuid(), os.getgid()]
+            path: WantedFile(
+                hashlib.sha256(data).hexdigest() if data else FOLDER, 0o755, os.getuid(), os.getgid()
+            )
             for path, data in contents.items()
         }
         scopes = dict.fromkeys(wanted if kind == CONTROL else [str(top)], kind)
@@ -46,7 +59,7 @@ def ship(tmp_path):
         command = (sys.executable, "-c", APPLY_ACTIONS, json.dumps([manifest, wanted, scopes, actions]))
         output = subprocess.check_output(command, input=stream)
         manifest.clear()
-        manifest.update(json.loads(output.splitlines()[-1]))
+        manifest.update(decode_manifest(json.loads(output.splitlines()[-1])))
         return {path.name.partition("-")[0]: path.read_text() for path in top.iterdir() if path.is_file()}
 
     ship_texts.manifest = manifest
@@ -102,8 +115,8 @@ def test_file_that_only_equalled_ours_is_never_destroyed(ship, tmp_path, is_earl
     texts = {"photo": "cat", "app.sqlite": "rows", "blob": "a\0b", "main.py": "old"}
     write_texts(tmp_path, texts)
     ship(texts)
-    for entry in ship.manifest.values() if is_earlier_release else ():
-        del entry[2:]
+    if is_earlier_release:
+        ship.manifest.update(decode_manifest({path: entry[:2] for path, entry in ship.manifest.items()}))
     assert ship({"app.sqlite": "test", "blob": "test", "main.py": "new"}) == texts | {"main.py": "new"}
     assert read_kept(tmp_path) == {"main.py": "old"}
 

@@ -6,6 +6,7 @@ import os
 import zlib
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
+from .data_keys import ANONYMOUS, parse_key
 from .releases import History, make_empty_history
 
 if TYPE_CHECKING:
@@ -120,8 +121,7 @@ class ProjectRecord(TypedDict):
 
     - ``host``: its own name in ``placement``.
     - ``pins``: the mounted paths that are not below ``folder``, as in an adopted project.
-    - ``data``: the mark of each volume and folder, by ``volume:NAME``, ``path:PATH`` or
-      ``anonymous:SERVICE:TARGET``.
+    - ``data``: the mark of each volume and folder, by its key; see `DataKey`.
     - ``writable``: the shipped paths that were ever mounted writable.
     - ``outdated``: the services whose files have changed since they started.
     - ``built``: by image, a digest of its sources and its ID.
@@ -280,13 +280,13 @@ def is_replaced(before: Sequence[str], now: Sequence[str]) -> bool:
 
 def is_host_path(key: str) -> bool:
     """Return whether some data is at a path of the host, outside the project."""
-    return key.startswith(("path:/", "path:~"))
+    return parse_key(key).path.startswith(("/", "~"))
 
 
 def is_anonymous(key: str) -> bool:
-    return key.startswith("anonymous:")
+    return parse_key(key).kind == ANONYMOUS
 
 
 def make_volume_name(project: str, key: str) -> str:
     """Return the name that an anonymous volume gets when it moves."""
-    return f"{project}_{key.split(':')[1]}_{zlib.crc32(key.encode()):08x}"
+    return f"{project}_{parse_key(key).service}_{zlib.crc32(key.encode()):08x}"

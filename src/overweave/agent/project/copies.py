@@ -6,6 +6,9 @@ import os
 import re
 from typing import Any, NamedTuple
 
+from overweave.agent.model.data_keys import (
+    parse_key,
+)
 from overweave.agent.model.placement import LEFT, OWN, is_anonymous, is_host_path, is_within
 
 from .data import NOT_DATA, locate_unfinished, measure_size
@@ -96,7 +99,8 @@ def _find_need(project: HostProject, key: str, place: Place, claims: list[Claim]
     for other in (other for other, mark in project.record["data"].items() if mark == OWN and other != key):
         path = locate_data(project, other).path
         if path and (is_within(path, place.path) or is_within(place.path, path)):
-            return other.partition(":")[2]
+            parts = parse_key(other)
+            return parts.volume or parts.path or f"{parts.service}:{parts.target}"
     return ""
 
 

@@ -9,8 +9,12 @@ import os
 import shutil
 import stat
 import zlib
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import TYPE_CHECKING, TypedDict
 
+from overweave.agent.model.data_keys import (
+    VOLUME,
+    parse_key,
+)
 from overweave.agent.model.placement import (
     ARRIVED,
     LEFT,
@@ -19,6 +23,10 @@ from overweave.agent.model.placement import (
     RecordFields,
     is_anonymous,
     is_within,
+)
+from overweave.agent.model.shipping import (
+    decode_manifest,
+    encode_manifest,
 )
 
 from .frames import CHUNK_BYTES, NEED, NOTE, Failure, read_frame, send_frame
@@ -40,7 +48,7 @@ class SentData(TypedDict):
     """``seal`` is as in `CopyDetails`, and ``shipped`` has the manifest's entries, by relative path."""
 
     seal: list[str]
-    shipped: dict[str, Any]
+    shipped: dict[str, Sequence[object]]
     lineage: list[str]
 
 
@@ -110,7 +118,9 @@ def send_data(project: HostProject, key: str) -> SentData:
     path, is_folder = place.path, os.path.isdir(place.path)
     require_unused(project, place, allows_readers=True)
     fingerprint = compute_fingerprint(path)
-    labels = project.engine.get(f"/volumes/{place.volume}")["Labels"] if key.startswith("volume:") else None
+    labels = (
+        project.engine.get(f"/volumes/{place.volume}")["Labels"] if parse_key(key).kind == VOLUME else None
+    )
     folder, name = (path, ".") if is_folder else os.path.split(path)
     send_frame(NEED, {"name": name, "labels": labels or {}, "size": measure_size(path)})
     options = ("--sparse", "--format=posix", "--anchored", *(f"--exclude=./{name}" for name in NOT_DATA))
@@ -121,7 +131,11 @@ def send_data(project: HostProject, key: str) -> SentData:
         raise Failure(f"{path} has changed while it was copied")
     shipped = {name[len(path) :]: entry for name, entry in project.manifest.items() if is_within(name, path)}
     lineage = project.record["details"].get(key, {}).get("lineage", [])
-    return {"seal": [fingerprint, checksum], "shipped": shipped, "lineage": [*lineage, fingerprint, checksum]}
+    return {
+        "seal": [fingerprint, checksum],
+        "shipped": encode_manifest(shipped),
+        "lineage": [*lineage, fingerprint, checksum],
+    }
 
 
 def receive_data(project: HostProject, key: str, labels: Mapping[str, str] | None) -> None:
@@ -141,7 +155,7 @@ def receive_data(project: HostProject, key: str, labels: Mapping[str, str] | Non
         receive_input(f"{path} can't be written", *TAR, "-C", folder, "-xpf-")
         with start_program(f"{path} can't be written", "sync", "-f", copy):
             checksum = compute_checksum(copy)
-        source = json.loads(read_frame()[1])
+        source: SentData = json.loads(read_frame()[1])
         if checksum != source["seal"][1]:
             raise Failure(f"the copy of {path} differs from its source")
         _put_in_place(project, place, copy)
@@ -150,7 +164,9 @@ def receive_data(project: HostProject, key: str, labels: Mapping[str, str] | Non
     if source["shipped"]:
         project.record["writable"] = sorted({*project.record["writable"], path})
         project.save_record()
-    project.manifest.update({path + name: entry for name, entry in source["shipped"].items()})
+    project.manifest.update(
+        {path + name: entry for name, entry in decode_manifest(source["shipped"]).items()}
+    )
     project.save_manifest()
     run_program(f"{path} can't be written", "sync", "-f", path)
     project.record["data"][key] = ARRIVED

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.model.placement import is_within
 from overweave.agent.model.shipping import (
@@ -18,12 +18,16 @@ from overweave.agent.model.shipping import (
     FOLDER,
     KEEP,
     LEFT_OVER,
+    NOT_SHIPPED,
     READ_ONLY,
     RECORD,
     REPLACE,
     SET_ASIDE,
     SPECIAL,
     WRITE,
+    Manifest,
+    ShippedFile,
+    WantedFile,
     list_scopes,
     list_writable,
 )
@@ -39,18 +43,15 @@ from .origins import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Sequence
+    from collections.abc import Collection, Iterator, Mapping, Sequence
 
     from overweave.agent.model.file_stamps import DigestCache
 
 
-class File(NamedTuple):
-    """A path that the user has or had. ``wanted`` and ``recorded`` are a signature and a mode, or [""]."""
+class Found(NamedTuple):
+    """What is at a path; ``signature`` is "" for nothing."""
 
-    kind: str
-    wanted: list[Any]
-    recorded: list[Any]
-    found: str
+    signature: str
     origin: str
 
 
@@ -70,25 +71,25 @@ def enter_parent(scope: str, path: str, *, creates: bool = False) -> Iterator[st
 
 
 def examine_file(
-    scope: str, path: str, entry: list[Any], kind: str, digests: DigestCache | None = None
-) -> tuple[str, str]:
-    """Return the signature and the origin of what is at a path."""
+    scope: str, path: str, entry: ShippedFile, kind: str, digests: DigestCache | None = None
+) -> Found:
+    """Return what is at a path, and who has written it."""
     try:
         with enter_parent(scope, path) as name:
-            found = read_signature(name, digests)
-            if kind == CONTROL and found == entry[0] and is_of_earlier_release(entry):
-                return found, WRITTEN
-            return found, find_origin(name, path, found, entry, kind) if found else THEIRS
+            signature = read_signature(name, digests)
+            if kind == CONTROL and signature == entry.signature and is_of_earlier_release(entry):
+                return Found(signature, WRITTEN)
+            return Found(signature, find_origin(name, path, signature, entry, kind) if signature else THEIRS)
     except FileNotFoundError:
-        return "", THEIRS
+        return Found("", THEIRS)
     except NotADirectoryError:
-        return SPECIAL, THEIRS
+        return Found(SPECIAL, THEIRS)
 
 
 def choose_actions(
-    manifest: dict[str, Any],
-    files: dict[str, Any],
-    scopes: dict[str, str],
+    manifest: Manifest,
+    files: Mapping[str, WantedFile],
+    scopes: Mapping[str, str],
     writable: Collection[str] = (),
     replaced: Sequence[str] = (),
     deleted: Sequence[str] = (),
@@ -99,69 +100,108 @@ def choose_actions(
     The paths in ``writable`` were mounted so in earlier runs. The user has named those in ``replaced`` and
     ``deleted``.
     """
-    writable = {*writable, *list_writable(scopes)}
-    frozen = {
-        path
-        for path, kind in scopes.items()
-        if kind == ABSENT or (kind == DATABASE and has_own_data(path, manifest, kind))
-    }
-    actions: dict[str, str] = {}
-    new_folders: set[str] = set()  # Those that take the place of a file.
+    chooser = _ActionChooser(manifest, scopes, {*writable, *list_writable(scopes)}, digests)
+    actions = {}
+    # A folder comes before what is in it.
     for path in sorted({*files, *manifest}):
-        entry, wanted = manifest.get(path, [""]), files.get(path, [""])[:2]
-        is_settled = (
-            digests and not new_folders and wanted == entry[:2] and is_unchanged(path, entry, digests)
-        )
-        if is_settled or not (around := list_scopes(path, scopes)):
-            continue
-        kind = scopes[around[-1]]
-        is_named = any(is_within(path, top) for top in (replaced if wanted[0] else deleted))
-        if around[-1] in frozen and wanted[0] and not is_named:
-            actions[path] = KEEP if wanted[0] != FOLDER and wanted != entry[:2] else ""
-            continue
-        if wanted[0] and list_scopes(path, new_folders):
-            actions[path] = WRITE
-            continue
-        file = File(kind, wanted, entry[:2], *examine_file(around[0], path, entry, kind, digests))
-        if not wanted[0]:
-            actions[path] = _choose_for_unwanted_file(file, is_named, bool(list_scopes(path, writable)))
-        elif not file.found:
-            actions[path] = _choose_for_missing_file(file, is_named or not os.path.lexists(around[-1]))
-        elif file.found == FOLDER != wanted[0] and not os.listdir(path):
-            actions[path] = WRITE  # Docker makes a folder for a file that is missing.
+        if path in files:
+            actions[path] = chooser.choose_for_wanted(path, files[path], replaced)
         else:
-            actions[path] = _choose_for_present_file(file, is_named)
-            if wanted[0] == FOLDER and actions[path] in (WRITE, REPLACE):
-                new_folders.add(path)
+            actions[path] = chooser.choose_for_unwanted(path, deleted)
     return {path: action for path, action in actions.items() if action}
 
 
-def _choose_for_unwanted_file(file: File, is_named: bool, is_in_writable_mount: bool) -> str:
-    if file.found != file.recorded[0]:
-        return RECORD
-    if is_in_writable_mount and not is_named:
-        return "" if file.found == FOLDER else LEFT_OVER
-    if file.found == FOLDER or (file.origin == WRITTEN and not is_in_writable_mount):
-        return DELETE
-    return SET_ASIDE
+class _ActionChooser:
+    """Chooses the action for one path after the other; "" for none."""
 
+    def __init__(
+        self,
+        manifest: Manifest,
+        scopes: Mapping[str, str],
+        writable: Collection[str],
+        digests: DigestCache | None,
+    ) -> None:
+        self._manifest, self._scopes, self._writable, self._digests = manifest, scopes, writable, digests
+        # Nothing is written in these, unless the user names it.
+        self._frozen_scopes = {
+            path
+            for path, kind in scopes.items()
+            if kind == ABSENT or (kind == DATABASE and has_own_data(path, manifest, kind))
+        }
+        # These take the place of a file or a link, so nothing that seems to be in them counts.
+        self._new_folders: set[str] = set()
 
-def _choose_for_missing_file(file: File, is_asked_for: bool) -> str:
-    is_deleted_by_container = file.wanted == file.recorded and file.kind not in (CONTROL, READ_ONLY)
-    return "" if is_deleted_by_container and file.wanted[0] != FOLDER and not is_asked_for else WRITE
-
-
-def _choose_for_present_file(file: File, is_named: bool) -> str:
-    if file.found == file.wanted[0]:
-        if file.wanted == file.recorded:
+    def choose_for_unwanted(self, path: str, deleted: Sequence[str]) -> str:
+        """Return the action for a path that was shipped, and that the user no longer has."""
+        if not (scopes := list_scopes(path, self._scopes)):
             return ""
-        has_other_mode = file.found == file.recorded[0] != FOLDER
-        if not has_other_mode or file.origin == THEIRS:
+        shipped = self._manifest[path]
+        found = self._examine(path, shipped, scopes)
+        if found.signature != shipped.signature:
+            return RECORD  # It is gone, or somebody else's now.
+        is_folder, is_in_writable_mount = found.signature == FOLDER, bool(list_scopes(path, self._writable))
+        if is_in_writable_mount and not _is_named(path, deleted):
+            return "" if is_folder else LEFT_OVER
+        if is_folder or (found.origin == WRITTEN and not is_in_writable_mount):
+            return DELETE
+        return SET_ASIDE
+
+    def choose_for_wanted(self, path: str, wanted: WantedFile, replaced: Sequence[str]) -> str:
+        """Return the action for a path that the user has."""
+        shipped = self._manifest.get(path, NOT_SHIPPED)
+        if self._is_settled(path, wanted, shipped) or not (scopes := list_scopes(path, self._scopes)):
+            return ""
+        innermost, is_named, wants_folder = scopes[-1], _is_named(path, replaced), wanted.signature == FOLDER
+        if innermost in self._frozen_scopes and not is_named:
+            return "" if wants_folder or shipped.matches(wanted) else KEEP
+        if list_scopes(path, self._new_folders):
+            return WRITE
+        kind, found = self._scopes[innermost], self._examine(path, shipped, scopes)
+        if not found.signature:
+            is_asked_for = is_named or not os.path.lexists(innermost)
+            return WRITE if is_asked_for else _choose_for_missing_file(kind, wanted, shipped)
+        if found.signature == FOLDER and not wants_folder and not os.listdir(path):
+            return WRITE  # Docker makes a folder for a file that is missing.
+        action = _choose_for_present_file(kind, wanted, shipped, found, is_named)
+        if wants_folder and action in (WRITE, REPLACE):
+            self._new_folders.add(path)
+        return action
+
+    def _is_settled(self, path: str, wanted: WantedFile, shipped: ShippedFile) -> bool:
+        """Return whether a file is as wanted, if that is certain without reading it."""
+        if not self._digests or self._new_folders:
+            return False
+        return shipped.matches(wanted) and is_unchanged(path, shipped, self._digests)
+
+    def _examine(self, path: str, shipped: ShippedFile, scopes: Sequence[str]) -> Found:
+        outermost, innermost = scopes[0], scopes[-1]
+        return examine_file(outermost, path, shipped, self._scopes[innermost], self._digests)
+
+
+def _is_named(path: str, named: Sequence[str]) -> bool:
+    return any(is_within(path, top) for top in named)
+
+
+def _choose_for_missing_file(kind: str, wanted: WantedFile, shipped: ShippedFile) -> str:
+    is_deleted_by_container = shipped.matches(wanted) and kind not in (CONTROL, READ_ONLY)
+    return "" if is_deleted_by_container and wanted.signature != FOLDER else WRITE
+
+
+def _choose_for_present_file(
+    kind: str, wanted: WantedFile, shipped: ShippedFile, found: Found, is_named: bool
+) -> str:
+    is_folder = found.signature == FOLDER
+    if found.signature == wanted.signature:
+        if shipped.matches(wanted):
+            return ""
+        wants_other_mode = found.signature == shipped.signature and not is_folder
+        if not wants_other_mode or found.origin == THEIRS:
             return RECORD
-    if file.origin == WRITTEN and file.found != FOLDER:
+    if found.origin == WRITTEN and not is_folder:
         return WRITE
-    if is_named or file.kind == CONTROL:
+    if is_named or kind == CONTROL:
         return REPLACE
-    if file.origin != THEIRS and (file.found != FOLDER or file.kind == READ_ONLY):
+    if found.origin != THEIRS and (not is_folder or kind == READ_ONLY):
         return REPLACE
-    return KEEP if file.wanted != file.recorded or file.kind == READ_ONLY else ""
+    # A container may change its own file. That is news only once the user has changed it, too.
+    return "" if shipped.matches(wanted) and kind != READ_ONLY else KEEP

@@ -5,22 +5,32 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-import stat
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from overweave.agent.model.data_keys import (
+    PATH,
+    parse_key,
+)
 from overweave.agent.model.placement import ROOT, is_within, locate_mount
 from overweave.agent.model.shipping import (
     CONTROL,
     DELETE,
     FOLDER,
     LINK,
+    NOT_SHIPPED,
     READ_ONLY,
     RECORD,
     REPLACE,
     SET_ASIDE,
     WRITE,
+    FileRow,
+    Manifest,
     NamedPaths,
+    ShippedFile,
+    WantedFile,
+    decode_wanted_files,
     find_affected,
+    has_content,
     list_scopes,
     list_writable,
 )
@@ -32,7 +42,7 @@ from .project import HostProject, get_docker_group, run_program
 from .state import list_entries
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
 TEMPORARY = ".overweave-new"
 
@@ -57,11 +67,11 @@ class _Keeper:
 
 
 def apply_actions(
-    manifest: dict[str, Any], files: dict[str, Any], scopes: dict[str, str], actions: dict[str, str]
+    manifest: Manifest, files: Mapping[str, WantedFile], scopes: dict[str, str], actions: dict[str, str]
 ) -> None:
     """Fetch the files to be written from the tool, carry out the actions, and update ``manifest``."""
     written, keeper = [path for path in actions if actions[path] in (WRITE, REPLACE)], _Keeper(scopes)
-    send_frame(NEED, [path for path in written if not files[path][0].startswith((FOLDER, LINK))])
+    send_frame(NEED, [path for path in written if has_content(files[path].signature)])
     for path, action in reversed(actions.items()):
         scope = list_scopes(path, scopes)[0]
         if action == DELETE:
@@ -71,7 +81,7 @@ def apply_actions(
                 keeper.keep_file(name, path)
             del manifest[path]
         elif action == RECORD and path in files:
-            manifest[path] = [*files[path][:2], 0]
+            manifest[path] = ShippedFile(files[path].signature, files[path].mode, 0)
         elif action == RECORD:
             del manifest[path]
     for path in written:
@@ -83,21 +93,22 @@ def apply_actions(
                 os.rmdir(name)
             if actions[path] == REPLACE and os.path.lexists(name):
                 keeper.keep_file(name, path)
-            if read_signature(name) not in ("", manifest.get(path, [""])[0]):
+            if read_signature(name) not in ("", manifest.get(path, NOT_SHIPPED).signature):
                 _remove_path(new)  # A container has written there meanwhile.
                 continue
-            if files[path][0] == FOLDER:
+            if files[path].signature == FOLDER:
                 _remove_path(name)
-            manifest[path] = [*files[path][:2], os.lstat(new).st_mtime_ns]
+            manifest[path] = ShippedFile(files[path].signature, files[path].mode, os.lstat(new).st_mtime_ns)
             os.replace(new, name)
 
 
-def _receive_file(name: str, path: str, wanted: list[Any], *, is_control: bool) -> str:
+def _receive_file(name: str, path: str, wanted: WantedFile, *, is_control: bool) -> str:
     """Make a file, link or folder beside its place, and return its name."""
     signature, mode, owner, group = wanted
-    with contextlib.suppress(FileNotFoundError):
-        # A container may have taken the file over.
-        owner, group = (owner, group) if is_control else os.lstat(name)[stat.ST_UID : stat.ST_GID + 1]
+    if not is_control:
+        with contextlib.suppress(FileNotFoundError):
+            # A container may have taken the file over.
+            owner, group = (info := os.lstat(name)).st_uid, info.st_gid
     new = f"{os.path.dirname(name)}/{TEMPORARY}"
     _remove_path(new)
     try:
@@ -129,17 +140,17 @@ def _remove_path(path: str) -> None:
             remove(path)
 
 
-def _delete_shipped(manifest: dict[str, Any], scope: str, path: str, kind: str = READ_ONLY) -> None:
+def _delete_shipped(manifest: Manifest, scope: str, path: str, kind: str = READ_ONLY) -> None:
     """Take a file out of the manifest, and delete it if `up` has written it."""
-    found, origin = examine_file(scope, path, manifest.pop(path), kind)
-    if origin == WRITTEN or found == FOLDER:
+    found = examine_file(scope, path, manifest.pop(path), kind)
+    if found.origin == WRITTEN or found.signature == FOLDER:
         with enter_parent(scope, path) as name:
             _remove_path(name)
 
 
 def _list_mounted_paths(project: HostProject) -> set[str]:
     record = project.record
-    return {locate_mount(record, key[5:]) for key in record["data"] if key.startswith("path:")}
+    return {locate_mount(record, key.path) for key in map(parse_key, record["data"]) if key.kind == PATH}
 
 
 def _list_unused(project: HostProject, needed: Iterable[str]) -> list[str]:
@@ -165,10 +176,10 @@ def _list_mounted(project: HostProject) -> list[str]:
 
 
 def compare_files(
-    project: HostProject, files: dict[str, Any], scopes: dict[str, str], named: NamedPaths
+    project: HostProject, rows: Mapping[str, FileRow], scopes: dict[str, str], named: NamedPaths
 ) -> tuple[dict[str, str], int, int]:
     """Return the fields of the tool's `FileChanges`."""
-    writable = project.record["writable"]
+    files, writable = decode_wanted_files(rows), project.record["writable"]
     unused = _list_unused(project, [*scopes, *writable])
     removable = unused and _list_unused(project, [*scopes, *writable, *_list_mounted(project)])
     actions = choose_actions(project.manifest, files, scopes, writable, digests=project.digests, **named)
@@ -178,13 +189,14 @@ def compare_files(
 
 def copy_files(
     project: HostProject,
-    files: dict[str, Any],
+    rows: Mapping[str, FileRow],
     scopes: dict[str, str],
     only: Sequence[str],
     users: dict[str, list[str]],
     named: NamedPaths,
 ) -> None:
     """Update the files of the scopes in ``only``. ``users`` has the services that mount each scope."""
+    files = decode_wanted_files(rows)
     project.record["writable"] = writable = sorted({*project.record["writable"], *list_writable(scopes)})
     actions = {
         path: action

@@ -9,6 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.needs import BuildOrder, HostImage
 from overweave.agent.model.placement import SCRATCH_FOLDER
+from overweave.agent.model.shipping import (
+    FileRow,
+)
 
 from .logins import run_with_logins
 from .project import HostProject
@@ -16,7 +19,7 @@ from .scratch import receive_scratch_files
 from .state import parse_time
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
 SETTINGS = (
     *("Cmd", "Entrypoint", "Env", "ExposedPorts", "Healthcheck", "Labels", "OnBuild", "Shell"),
@@ -60,13 +63,13 @@ def pull_image(project: HostProject, image: str, platform: str) -> None:
 
 def build_images(
     project: HostProject,
-    files: dict[str, Any],
+    rows: Mapping[str, FileRow],
     scopes: dict[str, str],
     folder: str,
     builds: Sequence[BuildOrder],
 ) -> None:
     """Build images one after the other."""
-    with receive_scratch_files(files, scopes):
+    with receive_scratch_files(rows, scopes):
         for build in builds:
             run_with_logins(
                 f"the image of {build['service']} can't be built",

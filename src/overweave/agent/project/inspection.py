@@ -8,8 +8,12 @@ import functools
 import hashlib
 import json
 import os
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
+from overweave.agent.model.data_keys import (
+    PATH,
+    parse_key,
+)
 from overweave.agent.model.needs import Inputs, Needs, Ports
 from overweave.agent.model.placement import (
     DRAIN_FILE,
@@ -24,13 +28,41 @@ from overweave.agent.model.shipping import WRITABLE
 
 from .frames import NEED, read_chunks, send_frame
 from .images import inspect_image
-from .places import ANONYMOUS_NAME, inspect_data, list_data_keys, observe_data
+from .places import ANONYMOUS_NAME, DataReport, inspect_data, list_data_keys, observe_data
 from .ports import describe_holder, find_port_holders, is_listening, list_missing_addresses
 from .project import ENVIRONMENT, HostProject, get_login_home
 from .state import describe_container, get_label, get_name, list_entries, read_records
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+
+
+class NeedsReport(TypedDict):
+    """What is in the way of the `Needs`. Each of ``port_holders`` has `Ports` and their `Holder`."""
+
+    port_holders: Sequence[tuple[tuple[str, int, int, str], tuple[str, str, str]]]
+    name_holders: Mapping[str, tuple[str, str, str]]
+    missing_addresses: list[str]
+    missing_paths: list[str]
+    missing_volumes: list[str]
+
+
+class ProjectReport(NeedsReport):
+    """The fields of the tool's `HostState`, which explains them."""
+
+    record: ProjectRecord
+    containers: Sequence[Sequence[Any]]
+    data: dict[str, DataReport]
+    images: Mapping[str, tuple[str, str, str, float]]
+    inputs: dict[str, str]
+    named_images: dict[str, str]
+    conflicts: list[tuple[str, str, str]]
+    machine: str
+    has_new_facts: bool
+    listening: list[str]
+    definitions: dict[str, Any]
+    is_drained: bool
+    has_files: bool
 
 
 def read_history(project: HostProject) -> History:
@@ -78,8 +110,8 @@ def inspect_project(
     inputs: Mapping[str, Inputs],
     needs: Needs,
     renders: bool,
-) -> object:
-    """Return the fields of the tool's `HostState`.
+) -> ProjectReport:
+    """Return all that `up` needs to know of a project on this host.
 
     - ``mounts``: by service and target, the key of what is to be mounted; "" for an anonymous volume.
     - ``borrowers``: the services that also have the mounts of another, by `volumes_from`.
@@ -91,7 +123,7 @@ def inspect_project(
     record, entries = project.record, list_entries(project.engine, project.name)
     record["folder"] = record["folder"] or folder
     before = copy.deepcopy(record)
-    if any(key.startswith("path:~") for targets in mounts.values() for key in targets.values()):
+    if any(parse_key(key).path.startswith("~") for targets in mounts.values() for key in targets.values()):
         record["pins"].setdefault("~", get_login_home())
     conflicts = []
     for entry in (entry for entry in entries if get_label(entry, "service") in mounts):
@@ -119,7 +151,9 @@ def inspect_project(
     }
     placed = [name for name, hosts in record["placement"]["services"].items() if record["host"] in hosts]
     own = (
-        key for key in states if key in record["data"] or (is_anonymous(key) and key.split(":")[1] in placed)
+        key
+        for key in states
+        if key in record["data"] or (is_anonymous(key) and parse_key(key).service in placed)
     )
     observe_data(project, [key for key in own if not states[key]["loss"]])
     images = [*images, *(tag for _, tag in record["kept_images"].values()), *(e["ImageID"] for e in entries)]
@@ -151,7 +185,7 @@ def _inspect_needs(
     paths: Sequence[str],
     names: Sequence[str],
     volumes: Sequence[str],
-) -> dict[str, object]:
+) -> NeedsReport:
     """Return which of the ports and containers' names are taken, and which paths and volumes are missing."""
     entries = project.engine.get("/containers/json?all=1") if ports or names else []
     wanted = [Ports(*row) for row in ports]
@@ -193,21 +227,21 @@ def _read_image_name(project: HostProject, entry: Any) -> str:
 
 def _adopt_mount(project: HostProject, key: str, mount: Any) -> bool:
     """Keep the path that a container from another folder has mounted. Return False if it would lose data."""
-    kind, _, source = key.partition(":")
-    if kind == "path" and mount.get("Name") in project.bound_volumes:
+    wanted = parse_key(key)
+    if wanted.kind == PATH and mount.get("Name") in project.bound_volumes:
         mount = {**mount, "Type": "bind", "Source": project.bound_volumes[mount["Name"]]}
     if mount["Type"] == "volume":
-        return source == mount["Name"] or not mount["RW"]
+        return wanted.volume == mount["Name"] or not mount["RW"]
     if mount["Type"] != "bind":
         return True
     if (
-        kind == "path"
-        and not source.startswith("/")
-        and locate_mount(project.record, source) != mount["Source"]
+        wanted.kind == PATH
+        and not wanted.path.startswith("/")
+        and locate_mount(project.record, wanted.path) != mount["Source"]
         and key not in project.record["data"]
     ):
-        project.record["pins"].setdefault(source, mount["Source"])
+        project.record["pins"].setdefault(wanted.path, mount["Source"])
     return not mount["RW"] or (
-        kind == "path"
-        and os.path.realpath(locate_mount(project.record, source)) == os.path.realpath(mount["Source"])
+        wanted.kind == PATH
+        and os.path.realpath(locate_mount(project.record, wanted.path)) == os.path.realpath(mount["Source"])
     )

@@ -1,8 +1,4 @@
-"""Says whether `up` has written a file on this host, and keeps what it has not.
-
-An entry of the manifest is [signature, mode, stamp]. The stamp is the file's time of change as `up` left it,
-or 0 if `up` only found the file equal to the user's. Earlier releases wrote no stamp in either case.
-"""
+"""Says whether `up` has written a file on this host, and keeps what it has not."""
 
 from __future__ import annotations
 
@@ -11,15 +7,24 @@ import itertools
 import os
 import stat
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.placement import ROOT, is_within
-from overweave.agent.model.shipping import DATA_SUFFIXES, DATABASE, FOLDER, LINK, SPECIAL, WRITABLE
+from overweave.agent.model.shipping import (
+    DATA_SUFFIXES,
+    DATABASE,
+    FOLDER,
+    LINK,
+    SPECIAL,
+    WRITABLE,
+    Manifest,
+    ShippedFile,
+)
 
 from .frames import CHUNK_BYTES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterator
 
     from overweave.agent.model.file_stamps import DigestCache
 
@@ -49,22 +54,22 @@ def read_signature(path: str, digests: DigestCache | None = None) -> str:
     return digest.hexdigest()
 
 
-def is_unchanged(path: str, entry: list[Any], digests: DigestCache) -> bool:
+def is_unchanged(path: str, entry: ShippedFile, digests: DigestCache) -> bool:
     """Return whether a regular file has the content that the manifest records, if its times prove that.
 
     False decides nothing: the caller then examines the file.
     """
     try:
-        return bool(entry[0] and digests.recall(os.lstat(path)) == entry[0])
+        return bool(entry.signature and digests.recall(os.lstat(path)) == entry.signature)
     except OSError:
         return False
 
 
-def find_origin(name: str, path: str, found: str, entry: list[Any], kind: str) -> str:
+def find_origin(name: str, path: str, found: str, entry: ShippedFile, kind: str) -> str:
     """Return the origin of the file at ``path``, which ``name`` opens, in a scope of this kind."""
-    if found != entry[0]:
+    if found != entry.signature:
         return THEIRS
-    if entry[2:] == [os.lstat(name).st_mtime_ns]:
+    if entry.stamp == os.lstat(name).st_mtime_ns:
         return WRITTEN
     if kind not in (WRITABLE, DATABASE) or found.startswith((FOLDER, LINK)):
         return CODE
@@ -77,8 +82,8 @@ def find_origin(name: str, path: str, found: str, entry: list[Any], kind: str) -
     return THEIRS if kind == DATABASE or b"\0" in head else CODE
 
 
-def is_of_earlier_release(entry: list[Any]) -> bool:
-    return len(entry) == 2
+def is_of_earlier_release(entry: ShippedFile) -> bool:
+    return entry.stamp is None
 
 
 def walk_paths(top: str) -> Iterator[str]:
@@ -95,7 +100,7 @@ def has_files(top: str) -> bool:
 
 def has_own_data(
     top: str,
-    manifest: Mapping[str, Any],
+    manifest: Manifest,
     kind: str = WRITABLE,
     local: Callable[[str], str | None] | None = None,
     digests: DigestCache | None = None,
@@ -106,7 +111,7 @@ def has_own_data(
     """
     for path in walk_paths(top):
         entry = manifest.get(path)
-        known = entry[0] if entry and digests and is_unchanged(path, entry, digests) else ""
+        known = entry.signature if entry and digests and is_unchanged(path, entry, digests) else ""
         if (known and kind not in (WRITABLE, DATABASE)) or not os.path.isfile(path):
             continue
         wanted = local(path) if local else None
@@ -114,8 +119,10 @@ def has_own_data(
         if is_left_over or not (entry or wanted):
             return True
         found = known or read_signature(path)
-        if not entry or found != entry[0]:
-            entry = [wanted, 0, 0]
+        if not entry or found != entry.signature:
+            if found != wanted:
+                return True
+            entry = ShippedFile(found, stamp=0)
         if find_origin(path, path, found, entry, kind) == THEIRS:
             return True
     return False

@@ -5,8 +5,13 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
+from overweave.agent.model.data_keys import (
+    PATH,
+    make_anonymous_key,
+    parse_key,
+)
 from overweave.agent.model.placement import (
     ARRIVED,
     OWN,
@@ -48,16 +53,33 @@ class Place(NamedTuple):
     bound: tuple[str, ...] = ()
 
 
+class DataReport(TypedDict):
+    """The fields of the tool's `DataState`, which explains them."""
+
+    exists: bool
+    has_data: bool
+    obstacle: str
+    path: str
+    volume: str
+    is_named: bool
+    is_shared: bool
+    is_mount_point: bool
+    loss: str
+    seal: str
+    checksum: str
+    users: list[tuple[str, str, bool, bool]]
+
+
 def locate_data(project: HostProject, key: str) -> Place:
-    if key.startswith("path:"):
-        path = os.path.realpath(locate_mount(project.record, key[5:]))
+    if (parts := parse_key(key)).kind == PATH:
+        path = os.path.realpath(locate_mount(project.record, parts.path))
         is_special = os.path.exists(path) and not os.path.isdir(path) and not os.path.isfile(path)
         return Place(
             path,
             is_volatile=is_special or any(is_within(path, top) for top in VOLATILE_FOLDERS),
             bound=tuple(name for name, folder in project.bound_volumes.items() if is_within(folder, path)),
         )
-    name, *others = _list_anonymous_names(project, key) if is_anonymous(key) else [key[7:]]
+    name, *others = _list_anonymous_names(project, key) if is_anonymous(key) else [parts.volume]
     volume = project.engine.get(f"/volumes/{name}")
     if not volume:
         return Place("", name)
@@ -70,10 +92,13 @@ def locate_data(project: HostProject, key: str) -> Place:
 
 def _list_anonymous_names(project: HostProject, key: str) -> list[str]:
     """Return the volumes that a service's containers have for a key, or else the one that they would get."""
-    _, service, target = key.split(":", 2)
-    own = make_volume_name(project.name, key)
-    entries = () if project.record["data"].get(key) in (PARTIAL, ARRIVED) else project.list_entries([service])
-    mounted = {m.get("Name", "") for e in entries for m in e["Mounts"] or () if m["Destination"] == target}
+    parts, own = parse_key(key), make_volume_name(project.name, key)
+    entries = (
+        () if project.record["data"].get(key) in (PARTIAL, ARRIVED) else project.list_entries([parts.service])
+    )
+    mounted = {
+        m.get("Name", "") for e in entries for m in e["Mounts"] or () if m["Destination"] == parts.target
+    }
     names = sorted(name for name in mounted if name == own or ANONYMOUS_NAME.fullmatch(name))
     return names or [project.record["details"].get(key, {}).get("volume") or own]
 
@@ -86,7 +111,7 @@ def list_data_keys(project: HostProject) -> list[str]:
         own = [m for m in entry["Mounts"] or () if ANONYMOUS_NAME.fullmatch(m.get("Name", ""))]
         service = get_label(entry, "service")
         keys.update(
-            f"anonymous:{service}:{mount['Destination']}"
+            make_anonymous_key(service, mount["Destination"])
             for mount in own
             if not _is_borrowed(project, entry, mount["Name"], entries)
         )
@@ -199,16 +224,17 @@ def _holds_data(
         return bool(place.obstacle)
     if is_shared(key, place):
         return True
-    if key.startswith("path:") and not is_host_path(key):
+    if (parts := parse_key(key)).kind == PATH and not is_host_path(key):
         return has_own_data(
-            locate_mount(project.record, key[5:]), project.manifest, kind, local, project.digests
+            locate_mount(project.record, parts.path), project.manifest, kind, local, project.digests
         )
     return has_files(place.path)
 
 
 def _has_unshipped_files(project: HostProject, key: str, place: Place) -> bool:
     """Return whether a place has a file that the manifest lacks. Unlike `_holds_data`, this reads none."""
-    top = locate_mount(project.record, key[5:]) if key.startswith("path:") else place.path
+    parts = parse_key(key)
+    top = locate_mount(project.record, parts.path) if parts.kind == PATH else place.path
     return any(path not in project.manifest and os.path.isfile(path) for path in walk_paths(top))
 
 
@@ -240,8 +266,8 @@ def inspect_data(
     local: Callable[[str], str | None] | None = None,
     *,
     checks_seal: bool = True,
-) -> dict[str, object]:
-    """Return the fields of the tool's `DataState`. ``kind`` and ``local`` are as in `has_own_data`."""
+) -> DataReport:
+    """Return what lies at a place. ``kind`` and ``local`` are as in `has_own_data`."""
     place, own, strangers = locate_data(project, key), [], set()
     for entry, mount in list_users(project, place):
         if (get_label(entry, "project"), get_label(entry, "oneoff")) == (project.name, "False"):

@@ -16,6 +16,11 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.file_stamps import DigestCache
 from overweave.agent.model.placement import ROOT, STATE_FOLDER, RecordFields, is_within, make_empty_record
+from overweave.agent.model.shipping import (
+    Manifest,
+    decode_manifest,
+    encode_manifest,
+)
 from overweave.agent.runtime.engine import SOCKET, EngineClient
 
 from .frames import BUSY, CHUNK_BYTES, DATA, END, Failure, read_chunks, send_frame
@@ -47,10 +52,9 @@ class HostProject:
         self.record = read_records().get(name) or make_empty_record()
 
     @functools.cached_property
-    def manifest(self) -> dict[str, list[Any]]:
-        """The content's digest and the mode of each file that was shipped, by path."""
+    def manifest(self) -> Manifest:
         with contextlib.suppress(FileNotFoundError), open(f"{STATE_FOLDER}/{self.name}.files", "rb") as file:
-            return dict(json.load(file))
+            return decode_manifest(json.load(file))
         return {}
 
     @functools.cached_property
@@ -66,7 +70,7 @@ class HostProject:
         write_durably(f"{STATE_FOLDER}/{self.name}.json", self.record)
 
     def save_manifest(self) -> None:
-        write_durably(f"{STATE_FOLDER}/{self.name}.files", self.manifest)
+        write_durably(f"{STATE_FOLDER}/{self.name}.files", encode_manifest(self.manifest))
 
     def forget_files(self, top: str) -> None:
         """Take the files at and below a path out of the manifest."""

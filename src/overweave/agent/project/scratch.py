@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import shutil
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.placement import SCRATCH_FOLDER
+from overweave.agent.model.shipping import (
+    FileRow,
+    decode_wanted_files,
+)
 
 from .file_actions import choose_actions
 from .files import apply_actions
@@ -14,11 +18,12 @@ from .frames import Failure
 from .project import HostProject, run_program
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
 
 @contextlib.contextmanager
-def receive_scratch_files(files: dict[str, Any], scopes: dict[str, str]) -> Iterator[None]:
+def receive_scratch_files(rows: Mapping[str, FileRow], scopes: dict[str, str]) -> Iterator[None]:
+    files = decode_wanted_files(rows)
     shutil.rmtree(SCRATCH_FOLDER, ignore_errors=True)
     try:
         apply_actions({}, files, scopes, choose_actions({}, files, scopes))
@@ -28,10 +33,14 @@ def receive_scratch_files(files: dict[str, Any], scopes: dict[str, str]) -> Iter
 
 
 def verify_files(
-    project: HostProject, files: dict[str, Any], scopes: dict[str, str], folder: str, services: Sequence[str]
+    project: HostProject,
+    rows: Mapping[str, FileRow],
+    scopes: dict[str, str],
+    folder: str,
+    services: Sequence[str],
 ) -> None:
     """Raise `Failure` unless Compose accepts the files, and finds exactly these services in them."""
-    with receive_scratch_files(files, scopes):
+    with receive_scratch_files(rows, scopes):
         command = ("docker", "compose", "config", "--services")
         found = run_program("Compose refuses the project", *command, folder=folder).split()
     if set(found) != set(services):

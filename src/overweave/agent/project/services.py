@@ -158,7 +158,7 @@ def remove_secrets(project: HostProject) -> None:
     project.record["started"], manifest = {}, project.manifest
     # The variables also go from a folder that has data.
     for path in (f"{project.record['folder']}/{name}" for name in VARIABLE_FILES):
-        if path in manifest and read_signature(path) == manifest[path][0]:
+        if path in manifest and read_signature(path) == manifest[path].signature:
             os.unlink(path)
     if os.path.exists(DRAIN_FILE):
         os.unlink(DRAIN_FILE)

@@ -12,11 +12,18 @@ import json
 import os
 import shutil
 import stat
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.placement import STATE_FOLDER, is_within
 from overweave.agent.model.releases import HostVersion
-from overweave.agent.model.shipping import FOLDER, LINK, list_scopes
+from overweave.agent.model.shipping import (
+    FOLDER,
+    LINK,
+    SavedFile,
+    Snapshot,
+    list_saved_files,
+    list_scopes,
+)
 
 from .file_actions import enter_parent
 from .frames import CHUNK_BYTES, DATA, END, send_frame
@@ -71,9 +78,9 @@ def _relate_path(project: HostProject, path: str) -> str:
     return os.path.relpath(path, project.record["folder"])
 
 
-def _save_file(project: HostProject, path: str, mounts: list[str], stored: set[str]) -> list[Any]:
+def _save_file(project: HostProject, path: str, mounts: list[str], stored: set[str]) -> SavedFile:
     """Store a file's content, and return its signature, mode, owner and group. Raises `OSError`."""
-    signature, mode = project.manifest[path][:2]
+    signature, mode, _ = project.manifest[path]
     with enter_parent(mounts[0] if mounts else path, path) as name:
         info = os.lstat(name)
         if stat.S_ISREG(info.st_mode) and not mounts:
@@ -84,7 +91,7 @@ def _save_file(project: HostProject, path: str, mounts: list[str], stored: set[s
             is_read_only = bool(mounts) and not list_scopes(path, project.record["writable"])
             _store_content(name, f"{locate_releases(project)}/files/{signature}", may_link=is_read_only)
             stored.add(signature)
-    return [signature, mode, info.st_uid, info.st_gid]
+    return SavedFile(signature, mode, info.st_uid, info.st_gid)
 
 
 def _store_content(name: str, target: str, *, may_link: bool) -> None:
@@ -107,7 +114,7 @@ def digest_settings(settings: str, content: str) -> str:
 def _describe_version(project: HostProject, service: str, images: Sequence[str]) -> HostVersion:
     last, entries = project.record["started"][service], project.list_entries([service])
     files = [
-        (target + path[len(source) :], entry[0])
+        (target + path[len(source) :], entry.signature)
         for target, source in sorted(_list_bind_mounts(project, [service]).items())
         for path, entry in sorted(project.manifest.items())
         if is_within(path, source)
@@ -123,12 +130,13 @@ def _describe_version(project: HostProject, service: str, images: Sequence[str])
     }
 
 
-def read_snapshot(project: HostProject, number: int) -> Any:
+def read_snapshot(project: HostProject, number: int) -> Snapshot | None:
     """Return a snapshot's list; None if the host has none of that number."""
     with contextlib.suppress(FileNotFoundError), open(
         f"{locate_releases(project)}/{number}.json", "rb"
     ) as file:
-        return json.load(file)
+        snapshot: Snapshot = json.load(file)
+        return snapshot
     return None
 
 
@@ -151,6 +159,6 @@ def prune_snapshots(project: HostProject, kept: Collection[int]) -> None:
     for name in {*os.listdir(folder)} - {"files", *(f"{number}.json" for number in kept)}:
         os.unlink(f"{folder}/{name}")
     snapshots = filter(None, (read_snapshot(project, number) for number in kept))
-    needed = {entry[0] for snapshot in snapshots for entry in snapshot["files"].values()}
+    needed = {file.signature for snapshot in snapshots for file in list_saved_files(snapshot).values()}
     for name in {*os.listdir(f"{folder}/files")} - needed:
         os.unlink(f"{folder}/files/{name}")

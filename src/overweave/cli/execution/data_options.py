@@ -96,7 +96,7 @@ def _find_path(option: str, word: str, bundles: Sequence[Bundle]) -> tuple[str, 
     for bundle in bundles:
         path = os.path.relpath(Path("/", *bundle.folder, word), Path("/", *bundle.folder))
         services = bundle.services.values()
-        mounted = {mount.key[5:] for service in services for mount in service.mounts.values() if mount.scope}
+        mounted = {mount.path for service in services for mount in service.mounts.values() if mount.scope}
         mounted.update(attached for service in services for attached in service.attached)
         known += sorted(mounted)
         if any(contains_path(path, top) or contains_path(top, path) for top in mounted):

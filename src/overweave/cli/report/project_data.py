@@ -8,6 +8,10 @@ from collections.abc import Iterator, Sequence
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from overweave.agent.model.data_keys import (
+    PATH,
+    parse_key,
+)
 from overweave.core.printable import to_safe_line
 from overweave.projects.data.listing import (
     IN_USE,
@@ -37,10 +41,10 @@ def format_size(size: int | None) -> str:
 
 def _name_data(row: DataRow) -> str:
     """Return a volume's name, or else the path."""
-    kind, _, name = row.key.partition(":")
-    if kind == "path":
-        return row.path or name
-    volume = name if kind == "volume" else f"anonymous, at {name.partition(':')[2]}"
+    key = parse_key(row.key)
+    if key.kind == PATH:
+        return row.path or key.path
+    volume = key.volume or f"anonymous, at {key.target}"
     folder = row.path.rpartition("/")[2]
     return f"{volume} ({folder.removeprefix('_data.')})" if folder.startswith("_data.") else volume
 

@@ -239,7 +239,7 @@ def _list_mounted_signatures(bundle: Bundle) -> dict[str, str]:
     """Return what a host needs to tell data from the files that `up` ships."""
     local = dict.fromkeys((*RENAMED, *RENAMED.values()), "")
     for mount in (mount for service in bundle.services.values() for mount in service.mounts.values()):
-        local |= {os.path.normpath(f"{mount.key[5:]}/{name}"): f.signature for name, f in mount.tree.items()}
+        local |= {os.path.normpath(f"{mount.path}/{name}"): f.signature for name, f in mount.tree.items()}
     return local
 
 

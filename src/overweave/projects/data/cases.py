@@ -6,6 +6,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field
 from typing import NamedTuple
 
+from overweave.agent.model.data_keys import (
+    make_anonymous_key,
+    parse_key,
+)
 from overweave.agent.model.placement import ARRIVED, PARTIAL, UNTOUCHED, is_anonymous, is_host_path, is_within
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -13,7 +17,7 @@ from overweave.projects.reading.model import Bundle, Storage
 from overweave.projects.survey.facts import States, find_placement
 
 from .copies import VALID_STATES, Copy, State, find_copies
-from .memory import Places, find_unused_copies, make_place, split_anonymous_key
+from .memory import Places, find_unused_copies, make_place
 from .rules import Action, Answer, Found, Situation, choose_action, is_answered
 
 FOUND_BY_STATE = {State.OUTDATED: Found.OUTDATED, State.CHANGED: Found.CHANGED}
@@ -115,7 +119,7 @@ class CaseFinder:
         self._namesake, self._placement, self._kept = namesake, find_placement(states), kept
         self.storage = dict(bundle.storage)
         for key in filter(is_anonymous, places):
-            name, target = split_anonymous_key(key)
+            name, target = parse_key(key).anonymous_mount
             if (service := bundle.services.get(name)) and not service.get_mount_key(target):
                 self.storage[key] = Storage((name,), ((name, target),))
 
@@ -137,7 +141,7 @@ class CaseFinder:
 
     def _find_copies(self, key: str, *, is_writable: bool = True) -> dict[str, Copy]:
         copies = find_copies(self._states, key, self._places[key], is_writable=is_writable)
-        name = split_anonymous_key(key)[0] if is_anonymous(key) and key in self.storage else ""
+        name = parse_key(key).service if key in self.storage else ""
         if name and self._bundle.services[name].replicas > 1:
             for host, copy in copies.items():
                 if copy.state is State.VALID and (copy.data.is_named or not copy.data.users):
@@ -196,7 +200,7 @@ class CaseFinder:
                     continue
                 paired.add(successor)
                 if successor not in self.storage:
-                    self.storage[successor] = Storage(services, (split_anonymous_key(successor),))
+                    self.storage[successor] = Storage(services, (parse_key(successor).anonymous_mount,))
                 services, copies = self.storage[successor].users, self._find_copies(successor)
                 arriving = [copies[host] for host in self.list_wanted_hosts(services)]
                 yield Case(
@@ -220,7 +224,10 @@ class CaseFinder:
                     if successor := self._find_key_at(new, target):
                         yield successor, (new, [name, target])
                     elif bundle.services[new].image == place["image"]:
-                        yield f"anonymous:{new}:{target}" if is_anonymous(key) else "", (new, [name, target])
+                        yield (
+                            make_anonymous_key(new, target) if is_anonymous(key) else "",
+                            (new, [name, target]),
+                        )
         if not (place["mounts"] or users or self._placement["written"]):
             # Of a project that is down, an earlier release has not recorded who mounted what.
             for other, storage in bundle.storage.items():

@@ -5,6 +5,11 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
+from overweave.agent.model.data_keys import (
+    ANONYMOUS,
+    VOLUME,
+    parse_key,
+)
 from overweave.agent.model.placement import LEFT, PARTIAL, TOUCHED, DataPlace
 from overweave.projects.survey.facts import DataState, States
 
@@ -66,12 +71,12 @@ def _find_state(host: str, data: DataState, mark: str, place: DataPlace) -> Stat
 
 
 def describe_data(key: str) -> str:
-    kind, _, name = key.partition(":")
-    if kind == "anonymous":
-        return f"the anonymous volume at {name.partition(':')[2]}"
-    if kind == "volume":
-        return f"the volume {name}"
-    return describe_path(name)
+    parts = parse_key(key)
+    if parts.kind == ANONYMOUS:
+        return f"the anonymous volume at {parts.target}"
+    if parts.kind == VOLUME:
+        return f"the volume {parts.volume}"
+    return describe_path(parts.path)
 
 
 def describe_path(path: str) -> str:

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from copy import deepcopy
 
+from overweave.agent.model.data_keys import (
+    parse_key,
+)
 from overweave.agent.model.placement import (
     ARRIVED,
     LEFT,
@@ -25,12 +28,6 @@ Places = dict[str, DataPlace]
 def make_place(mounts: Collection[tuple[str, str]] = (), image: str = "") -> DataPlace:
     listed = sorted(map(list, mounts))
     return DataPlace(mounts=listed, image=image, hosts=[], next=[], replaces="", outdated=[])
-
-
-def split_anonymous_key(key: str) -> tuple[str, str]:
-    """Return the service and the target of an anonymous volume."""
-    _, service, target = key.split(":", 2)
-    return service, target
 
 
 def recall_places(states: States, storage: Mapping[str, Storage]) -> Places:
@@ -97,7 +94,7 @@ def _infer_place(states: States, key: str, placement: Placement, storage: Storag
     """Describe data of which the fleet has no memory: it is new or adopted, or an earlier release began
     it."""
     users = [user for state in states.values() for user in state.get_data(key).users]
-    mounts = {split_anonymous_key(key)} if is_anonymous(key) else {u[:2] for u in users if u.can_write}
+    mounts = {parse_key(key).anonymous_mount} if is_anonymous(key) else {u[:2] for u in users if u.can_write}
     services = {*(service for service, _ in mounts), *(storage.services if storage else ())}
     images = (c.image for state in states.values() for c in state.list_containers(*services))
     place = make_place(mounts, next(images, ""))

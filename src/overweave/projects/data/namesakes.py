@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from overweave.agent.model.data_keys import (
+    PATH,
+    parse_key,
+)
 from overweave.agent.model.placement import is_host_path
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.facts import States, find_placement
@@ -25,7 +29,7 @@ def find_namesake(bundle: Bundle, others: Mapping[str, States]) -> Namesake | No
         for key, place in placement["data"].items():
             # A mounted folder often has only code.
             is_seen = any(state.record["details"].get(key, {}).get("had_data") for state in states.values())
-            if place["hosts"] and (is_seen or not key.startswith("path:") or is_host_path(key)):
+            if place["hosts"] and (is_seen or parse_key(key).kind != PATH or is_host_path(key)):
                 images |= {name: place["image"] for name, _ in place["mounts"][:1]}
         if same := [name for name in images if _has_image(bundle, name, images[name], project)]:
             return Namesake(project, sorted(same))

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
+from overweave.agent.model.data_keys import (
+    make_volume_key,
+)
 from overweave.agent.model.placement import RecordFields
 from overweave.agent.project.state import LABEL
 from overweave.core.grouping import group_by_key
@@ -81,5 +84,5 @@ def _make_labels(bundle: Bundle, move: Move) -> dict[str, str] | None:
         return None
     mounts = (mount for service in bundle.services.values() for mount in service.mounts.values())
     names = [mount.written["source"] for mount in mounts if mount.key == move.key]
-    is_default_name = names and move.key == f"volume:{bundle.name}_{names[0]}"
+    is_default_name = names and move.key == make_volume_key(f"{bundle.name}_{names[0]}")
     return {f"{LABEL}project": bundle.name, f"{LABEL}volume": names[0]} if is_default_name else {}

@@ -7,6 +7,9 @@ from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from dataclasses import field
 
+from overweave.agent.model.data_keys import (
+    parse_key,
+)
 from overweave.agent.model.placement import OWN, Placement, RecordFields, is_anonymous
 from overweave.agent.project.copies import remove_copy
 from overweave.agent.project.data import (
@@ -27,7 +30,7 @@ from overweave.projects.survey.facts import survey_host
 from overweave.remote.steps.context import StepContext
 
 from .copies import describe_data
-from .memory import make_place, split_anonymous_key
+from .memory import make_place
 from .plan import Move
 
 
@@ -123,7 +126,7 @@ class RememberData(ProjectStep):
             for key in (
                 key for key, mark in state.record["data"].items() if mark == OWN and is_anonymous(key)
             ):
-                name, target = split_anonymous_key(key)
+                name, target = parse_key(key).anonymous_mount
                 if (
                     name in self.images
                     and host in placement["services"][name]

@@ -7,6 +7,10 @@ from itertools import combinations
 from shlex import quote
 from typing import NamedTuple
 
+from overweave.agent.model.data_keys import (
+    make_path_key,
+    make_volume_key,
+)
 from overweave.agent.model.needs import Holder, Needs, Ports
 from overweave.core.declared_networks import PREDEFINED_NETWORKS
 from overweave.core.errors import Refused
@@ -95,7 +99,7 @@ class ObstacleFinder:
                     hint=self._advise(holder, "change the `container_name`"),
                 )
             for path in (path for path in state.missing_paths if path in service.host_paths):
-                if (host, f"path:{path}") not in filled:
+                if (host, make_path_key(path)) not in filled:
                     yield Refused(
                         f"service {name} needs {to_safe_line(path)}, which the host lacks",
                         host=host,
@@ -103,7 +107,7 @@ class ObstacleFinder:
                         "relative path",
                     )
             for volume in service.external_volumes:
-                if volume in state.missing_volumes and (host, f"volume:{volume}") not in filled:
+                if volume in state.missing_volumes and (host, make_volume_key(volume)) not in filled:
                     yield Refused(
                         f"service {name} needs the external volume {to_safe_line(volume)}, which the "
                         f"host lacks",

@@ -38,7 +38,7 @@ def give_fleet_socket(bundle: Bundle, recorded: Iterable[str]) -> Bundle:
                 "host's containers",
                 hint="put it on their network, and publish its ports",
             )
-        if any(mount.key in ("path:/run", "path:/var/run") for mount in services[name].mounts.values()):
+        if any(mount.path in ("/run", "/var/run") for mount in services[name].mounts.values()):
             raise Refused(
                 f"service {name} mounts the folder that has Docker's socket",
                 hint="mount only /var/run/docker.sock",

@@ -8,6 +8,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from overweave.agent.model.data_keys import (
+    parse_key,
+)
 from overweave.agent.model.placement import (
     ROOT,
     SCRATCH_FOLDER,
@@ -22,6 +25,7 @@ from overweave.agent.model.shipping import (
     LINK,
     READ_ONLY,
     NamedPaths,
+    WantedFile,
 )
 from overweave.core.errors import Refused
 from overweave.core.image_names import normalise_image_name
@@ -60,9 +64,9 @@ class Shipment:
     named: NamedPaths = field(default_factory=NamedPaths)
 
     @property
-    def wanted_files(self) -> dict[str, Any]:
+    def wanted_files(self) -> dict[str, WantedFile]:
         """The description of the files in a request."""
-        return {path: (f.signature, f.mode, f.owner, f.group) for path, f in self.files.items()}
+        return {path: WantedFile(f.signature, f.mode, f.owner, f.group) for path, f in self.files.items()}
 
     @property
     def control_paths(self) -> list[str]:
@@ -147,7 +151,7 @@ def pack_services(
     trees = [(shipment.locate(path), path, tree, READ_ONLY, name) for path, tree, name in attached]
     for name in names:
         mounts = (mount for mount in bundle.services[name].mounts.values() if mount.scope)
-        trees += ((locate_mount(record, m.key[5:]), m.key[5:], m.tree, m.scope, name) for m in mounts)
+        trees += ((locate_mount(record, m.path), m.path, m.tree, m.scope, name) for m in mounts)
     # An outer folder may have a link on the way to an inner one.
     for top, source, tree, scope, name in sorted(trees, key=lambda entry: entry[0]):
         shipment.add_tree(shipment.follow_links(top), source, tree, scope, name)
@@ -172,9 +176,7 @@ def pack_services(
     }
     for mount in (mount for name in names for mount in bundle.services[name].mounts.values()):
         if mount.scope and mount.written["type"] == "volume":
-            volumes[mount.written["source"]] = {
-                "driver_opts": {"device": locate_mount(record, mount.key[5:])}
-            }
+            volumes[mount.written["source"]] = {"driver_opts": {"device": locate_mount(record, mount.path)}}
     override = _render_override(bundle, changes, held["services"])
     for section in bundle.resources:
         own = volumes if section == "volumes" else {}
@@ -316,9 +318,10 @@ def _override_service(
         # The source may name a service that is on another host.
         if (written := service.mounts[target].written)["source"] != image:
             mounts.append({**written, "source": image})
-    prefix = f"anonymous:{name}:"
     mounts += (
-        f"{anonymous[key]}:{key.removeprefix(prefix)}" for key in sorted(anonymous) if key.startswith(prefix)
+        f"{anonymous[key]}:{parts.target}"
+        for key in sorted(anonymous)
+        if (parts := parse_key(key)).service == name
     )
     if name in (bundle.fleet_socket or ()):
         socket = {
@@ -336,7 +339,7 @@ def _override_service(
 
 def _redirect_mount(mount: Mount, record: ProjectRecord) -> object:
     """Return a mount with its path on the host, or None if the user's file has that already."""
-    source = mount.key[5:]
+    source = mount.path
     path = locate_mount(record, source)
     is_as_written = not mount.is_resolved and source not in RENAMED.values()
     if is_as_written and path == os.path.normpath(os.path.join(record["folder"], source)):

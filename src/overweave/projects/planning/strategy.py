@@ -6,6 +6,9 @@ import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from overweave.agent.model.data_keys import (
+    parse_key,
+)
 from overweave.inventory.compose.normalize import index_settings, is_true
 from overweave.inventory.compose.text import ComposeError, get_location
 from overweave.projects.reading.model import JOB_CONDITION, Bundle, UpdateConfig
@@ -74,7 +77,7 @@ def find_obstacle(bundle: Bundle, states: States, name: str) -> str:
     """Return why a service can't have a further container beside an old one; "" if it can."""
     service = bundle.services[name]
     has_anonymous = any(
-        key.startswith(f"anonymous:{name}:") and data.users
+        parse_key(key).service == name and data.users
         for state in states.values()
         for key, data in state.data.items()
     )

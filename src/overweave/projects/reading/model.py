@@ -9,6 +9,9 @@ from functools import cached_property
 from graphlib import TopologicalSorter
 from typing import Any, NamedTuple
 
+from overweave.agent.model.data_keys import (
+    parse_key,
+)
 from overweave.agent.model.needs import Inputs, Ports
 from overweave.core.compose import ComposeProject
 from overweave.core.frozen import frozen
@@ -29,7 +32,7 @@ RENAMED = {name: f"{name}.original" for name in (ENV_FILE, OVERRIDE_FILE, GUARD_
 class Mount:
     """An entry of a service's ``volumes``.
 
-    - ``key``: ``volume:NAME``, ``path:PATH``, or "" for anything else.
+    - ``key``: that of a volume or a path, as in `DataKey`, or "" for anything else.
     - ``scope``: how the ``tree`` of a relative path is shipped; "" for other mounts.
     - ``is_resolved``: the key is that of the path to which the written one leads by a link.
     """
@@ -39,6 +42,11 @@ class Mount:
     scope: str
     tree: Tree
     is_resolved: bool = False
+
+    @property
+    def path(self) -> str:
+        """The mounted path; "" if it is a volume."""
+        return parse_key(self.key).path
 
 
 class PullPolicy(NamedTuple):

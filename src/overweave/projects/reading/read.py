@@ -8,6 +8,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from overweave.agent.model.data_keys import (
+    make_volume_key,
+    parse_key,
+)
 from overweave.agent.model.file_stamps import DigestCache
 from overweave.agent.model.shipping import (
     ABSENT,
@@ -345,7 +349,9 @@ class _BundleReader:
             host_paths=frozenset(self._list_host_paths(body)),
             host_inputs=tuple(p for p in (*env_files, *(body.get("label_file") or ())) if isinstance(p, str)),
             external_volumes=tuple(
-                mount.key[7:] for mount in mounts.values() if is_external_volume(self._model, mount.written)
+                parse_key(mount.key).volume
+                for mount in mounts.values()
+                if is_external_volume(self._model, mount.written)
             ),
             calls_host=body.get("network_mode") == "host" or bool(HOST_NAMES.search(text)),
             update=read_update_config(name, body),
@@ -387,7 +393,7 @@ class _BundleReader:
             return Mount(written, self._make_key("path", source), scope, tree, "is_resolved" in mount)
         return Mount(
             mount,
-            f"volume:{get_volume_name(self._model, source)}" if kind == "volume" and source else "",
+            make_volume_key(get_volume_name(self._model, source)) if kind == "volume" and source else "",
             "",
             {},
         )

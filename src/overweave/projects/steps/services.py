@@ -5,10 +5,13 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Concatenate, ParamSpec, TypeVar
 
 from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import Deployment, RecordFields, Started
+from overweave.agent.model.shipping import (
+    FileRow,
+)
 from overweave.agent.project.files import copy_files, delete_unused_files
 from overweave.agent.project.project import HostProject
 from overweave.agent.project.records import update_record
@@ -50,7 +53,7 @@ class ProjectStep(HostStep):
     def _ship(
         self,
         context: StepContext,
-        request: Callable[Concatenate[HostProject, dict[str, Any], dict[str, str], P], None],
+        request: Callable[Concatenate[HostProject, Mapping[str, FileRow], dict[str, str], P], None],
         shipment: Shipment,
         /,
         *values: P.args,

@@ -13,7 +13,8 @@ from overweave.agent.model.placement import (
     ServiceContainer,
     make_empty_record,
 )
-from overweave.agent.project.inspection import survey_projects
+from overweave.agent.project.inspection import ProjectReport, survey_projects
+from overweave.agent.project.places import DataReport
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -58,8 +59,9 @@ class DataState(NamedTuple):
     users: Sequence[User] = ()
 
     @classmethod
-    def decode(cls, fields: Any) -> DataState:
-        return cls(**fields | {"users": [User(*row) for row in fields["users"]]})
+    def decode(cls, report: DataReport) -> DataState:
+        fields: dict[str, Any] = {**report, "users": [User(*row) for row in report["users"]]}
+        return cls(**fields)
 
     @property
     def is_being_written(self) -> bool:
@@ -101,15 +103,16 @@ class HostState:
     missing_volumes: Sequence[str] = ()
 
     @classmethod
-    def decode(cls, fields: Any) -> HostState:
-        decoded = {
+    def decode(cls, fields: ProjectReport) -> HostState:
+        decoded: dict[str, Any] = {
+            **fields,
             "containers": tuple(ServiceContainer(*row) for row in fields["containers"]),
             "data": {key: DataState.decode(row) for key, row in fields["data"].items()},
             "images": {name: HostImage(*row) for name, row in fields["images"].items()},
             "port_holders": [(Ports(*ports), Holder(*holder)) for ports, holder in fields["port_holders"]],
             "name_holders": {name: Holder(*row) for name, row in fields["name_holders"].items()},
         }
-        return cls(**fields | decoded)
+        return cls(**decoded)
 
     @property
     def has_record(self) -> bool:
