@@ -9,7 +9,9 @@ from tests.kernel.project_fleet import tool
 from tests.kernel.test_project_data import Shop
 
 from overweave.core.errors import OverweaveError
+from overweave.projects.daily.console import run_one_off
 from overweave.projects.daily.control import plan_start
+from overweave.projects.daily.one_offs import prepare_one_off
 from overweave.projects.survey.facts import survey_fleet
 
 pytestmark = pytest.mark.kernel
@@ -52,6 +54,16 @@ def start(shop, *named, restarts=False):
     stages = plan_start(*survey(shop, notes), named, 5, restarts=restarts)
     tool.run_steps(shop.hosts, [step for stage in stages for step in stage.steps])
     return notes
+
+
+def run(shop, service):
+    """Return the container in which the command has run."""
+    session, project, states = survey(shop, [])
+    one_off, started = prepare_one_off(session, project, states, service, ""), []
+    for host in shop.hosts:
+        host.engine.on_start = started.append
+    assert run_one_off(session, one_off, [], ["true"], {}, terminal=False) == 0
+    return started[0]
 
 
 def refuse(work, *arguments, **options):
@@ -103,3 +115,35 @@ def test_service_that_a_rollback_has_returned_can_be_stopped_and_started(shop):
     roll_back(shop)
     (api := shop.find(shop.c, "api")).is_running = False
     assert (start(shop, "api"), api.is_running) == ([], True)
+
+
+def test_run_takes_the_image_of_the_release_after_its_tag_has_moved(shop):
+    deploy_worker(shop)
+    released, shop.c.engine.images["app"] = shop.find(shop.c, "migrate").image_id, "sha256:staging"
+    assert run(shop, "migrate").image_id == released
+
+
+def test_run_without_the_image_of_the_release_is_refused_until_up(shop):
+    deploy_worker(shop, image="job")
+    shop.c.engine.prune()
+    shop.c.engine.images["job"] = "sha256:staging"
+    refusal = refuse(run, shop, "migrate")
+    assert "is not on this host" in refusal
+    shop.c.engine.images.pop("job")
+    type_up(shop, refusal)
+    assert run(shop, "migrate").image_id == shop.find(shop.c, "migrate").image_id
+
+
+def test_run_in_a_half_done_update_is_refused_until_the_rollback(shop):
+    deploy_worker(shop)
+    with pytest.raises(OverweaveError):
+        deploy_worker(shop, environment={"CRASH": "1"})
+    assert "`overweave rollback -p shop`" in refuse(run, shop, "migrate")
+    roll_back(shop)
+    assert run(shop, "migrate").config["environment"] == {}
+
+
+def test_run_works_in_a_project_without_a_release(shop):
+    with pytest.raises(OverweaveError):
+        deploy_worker(shop, environment={"CRASH": "1"})
+    assert run(shop, "worker").config["image"] == "app"

@@ -16,7 +16,7 @@ from subprocess import PIPE
 from typing import Any
 
 from .frames import CHUNK_BYTES, DATA, END, ERRORS, RESIZE, read_frame, send_frame
-from .project import ENVIRONMENT, HostProject, start_program, stop_program
+from .project import HostProject, start_program, stop_program
 
 
 def attach_docker(
@@ -26,17 +26,17 @@ def attach_docker(
 
     Its first option passes on the ``variables``, in a way that keeps them out of the list of processes.
     """
-    is_run, folder = words[:2] == ["compose", "run"], "/"
-    if is_run:
-        # Old versions of Compose take no env file here. Our own variables hold no secret.
-        folder, named = project.compose_folder, (variables or {}).items()
-        words[2:2] = (
-            f"--env={name}={value}" if name in ENVIRONMENT else f"--env={name}" for name, value in named
-        )
-    elif variables:
+    if variables:
         lines = "".join(f"{name}={value}\n" for name, value in variables.items())
         os.write(file := os.memfd_create("variables"), os.fsencode(lines))
         words.insert(1, f"--env-file=/proc/{os.getpid()}/fd/{file}")
+    return attach_program(words, size)
+
+
+def attach_program(
+    words: list[str], size: list[int] | None, folder: str = "/", environment: dict[str, str] | None = None
+) -> int:
+    """Pass the tool's input to `docker` and its output back, and return its exit code."""
     terminal, inner = os.openpty() if size else (0, PIPE)
     if size:
         _resize_terminal(terminal, size)
@@ -45,7 +45,7 @@ def attach_docker(
         "docker",
         *words,
         folder=folder,
-        variables=variables if is_run else None,
+        variables=environment,
         stdin=inner,
         stdout=inner,
         stderr=inner,

@@ -19,6 +19,7 @@ from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
 from .image_copies import describe_image, find_image, receive_image, send_image
 from .images import build_images, pull_image
 from .inspection import inspect_project, read_history, survey_projects
+from .one_offs import find_release_image, run_service
 from .project import HostProject, create_root, lock_records
 from .records import mark_host, update_record
 from .releases import update_history
@@ -30,6 +31,8 @@ from .waiting import await_services
 
 UNLOCKED: tuple[Any, ...] = (
     attach_docker,
+    run_service,
+    find_release_image,
     survey_projects,
     send_data,
     send_image,
@@ -82,7 +85,7 @@ def main(token: str) -> None:
     functions = {function.__name__: function for function in (*UNLOCKED, *WAITING, *WRITING)}
     kind, function = ANSWER, None
     with contextlib.suppress(EOFError, BrokenPipeError):
-        while kind == ANSWER and function is not attach_docker:
+        while kind == ANSWER and function not in (attach_docker, run_service):
             request, project, values, keywords = json.loads(read_frame()[1])
             function = functions[request]
             try:

@@ -21,19 +21,22 @@ from overweave.cli.execution.running_projects import (
     choose_container,
     end_with_reader,
     find_projects,
+    find_service_project,
     list_service_rows,
+    name_host,
     read_variable_options,
 )
 from overweave.cli.report import data as report_data
 from overweave.cli.report.serialise import build_json_report
-from overweave.core.errors import Refused, UsageError
+from overweave.core.errors import UsageError
 from overweave.core.grouping import group_by_key
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
-from overweave.projects.daily.console import run_in_container
+from overweave.projects.daily.console import run_one_off
 from overweave.projects.daily.control import plan_start, plan_stop
 from overweave.projects.daily.file_copies import copy_into_containers, copy_out_of_container
+from overweave.projects.daily.one_offs import prepare_one_off
 from overweave.projects.survey.facts import States
 from overweave.remote.steps import Stage, make_plan
 
@@ -170,27 +173,25 @@ def run(
     """
     Run a command in a new container of a service.
 
-    The container runs where the service is placed, starts no other service, and is removed afterwards. The
-    command gets your terminal or your standard input, and its exit code is that of the task.
+    The container has the running release's settings and image, runs where the service is placed, starts no
+    other service, and is removed afterwards. The command gets your terminal or your standard input, and its
+    exit code is that of the task.
 
     Example: overweave run web -- ./manage.py shell
     """
     with start_run(c, options, skip_unreachable=True) as task, end_with_reader():
-        rows = list_service_rows(task, Selection(compose, project, env_file), service, on)
-        if not (row := next((row for row in rows if row.placed and row.state != "unknown"), None)):
-            raise Refused(
-                f"service {service} is placed on no such host that answers", hint="see `overweave ps`"
-            )
-        task.progress(row.host, f"in a new container of {service}")
-        terminal = not no_tty and sys.stdin.isatty() and sys.stdout.isatty()
+        name, states = find_service_project(task, Selection(compose, project, env_file), service)
+        one_off = prepare_one_off(task.session, name, states, service, name_host(task, on))
+        task.progress(one_off.host, f"in a new container of {service}")
         given = {"user": user or None, "workdir": workdir or None, "entrypoint": entrypoint}
-        words = [
-            *("compose", "run", "--rm", "--no-deps", *["-T"] * (not terminal)),
-            *(f"--{name}={value}" for name, value in given.items() if value is not None),
-            *("--", service, *shlex.split(c.remainder)),
-        ]
-        variables = read_variable_options(env)
-        status = run_in_container(task.session, row.host, row.project, words, variables, terminal=terminal)
+        status = run_one_off(
+            task.session,
+            one_off,
+            [f"--{option}={value}" for option, value in given.items() if value is not None],
+            shlex.split(c.remainder),
+            read_variable_options(env),
+            terminal=not no_tty and sys.stdin.isatty() and sys.stdout.isatty(),
+        )
     if status:
         raise Exit(code=status)
 

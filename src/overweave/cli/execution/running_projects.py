@@ -74,18 +74,29 @@ def end_with_reader() -> Iterator[None]:
         raise Exit(code=128 + signal.SIGPIPE) from None
 
 
-def list_service_rows(run: TaskRun, selection: Selection, service: str, on: str) -> list[Row]:
-    """Return a service's rows on a host, or else where it is placed. Raises `UsageError` if several projects
-    have it."""
-    host = found.name if (found := find_host(run.session.fleet, on)) else on
-    rows = [row for row in list_rows(find_projects(run, selection, [service])) if row.service == service]
-    if len(owners := sorted({row.project for row in rows})) > 1:
+def find_service_project(run: TaskRun, selection: Selection, service: str) -> tuple[str, States]:
+    """Return the project that has a service. Raises `UsageError` if several have it."""
+    projects = find_projects(run, selection, [service])
+    owners = sorted({row.project for row in list_rows(projects) if row.service == service})
+    if len(owners) > 1:
         raise UsageError(
             f"several projects have a service {service}", hint=f"--project takes one of {', '.join(owners)}"
         )
     warn_of_silent_hosts(run)
     # The exit code is that of the work in the container.
     run.session.require_remaining_hosts()
+    return owners[0], projects[owners[0]]
+
+
+def name_host(run: TaskRun, on: str) -> str:
+    """Return the fleet's name for the host of --on."""
+    return found.name if (found := find_host(run.session.fleet, on)) else on
+
+
+def list_service_rows(run: TaskRun, selection: Selection, service: str, on: str) -> list[Row]:
+    """Return a service's rows on a host, or else where it is placed."""
+    host, (project, states) = name_host(run, on), find_service_project(run, selection, service)
+    rows = (row for row in list_rows({project: states}) if row.service == service)
     return [row for row in rows if (row.host == host if host else row.placed)]
 
 

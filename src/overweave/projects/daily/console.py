@@ -13,9 +13,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from overweave.agent.project.console import attach_docker
 from overweave.agent.project.frames import ANSWER, CHUNK_BYTES, DATA, END, RESIZE
+from overweave.agent.project.one_offs import run_service
 from overweave.core.errors import OverweaveError
 from overweave.overlay.session import Session
 from overweave.projects.survey.remote import RemoteProject, Request
+
+from .one_offs import OneOff
 
 
 def stream_logs(
@@ -45,20 +48,35 @@ def run_in_container(
     terminal: bool,
     source: int = 0,
 ) -> int:
-    """Run `docker exec` or `docker compose run` with this program's input and output, and return its exit
+    """Run `docker exec` with this program's input and output, and return its exit
     code. ``source`` is the file descriptor of the input."""
-    size = os.get_terminal_size() if terminal else None
-    with (
-        RemoteProject(project).open(
-            session,
-            host,
-            attach_docker,
-            words=list(words),
-            size=list(size) if size else None,
-            variables=dict(variables),
-        ) as request,
-        _hand_over_terminal(request) if terminal else contextlib.nullcontext(),
-    ):
+    size = list(os.get_terminal_size()) if terminal else None
+    with RemoteProject(project).open(
+        session, host, attach_docker, list(words), size, dict(variables)
+    ) as request:
+        return _attach_streams(request, source, terminal=terminal)
+
+
+def run_one_off(
+    session: Session,
+    one_off: OneOff,
+    options: Sequence[str],
+    command: Sequence[str],
+    variables: Mapping[str, str],
+    *,
+    terminal: bool,
+) -> int:
+    """Run `docker compose run` with this program's input and output, and return its exit code."""
+    project, service, host, image = one_off
+    size = list(os.get_terminal_size()) if terminal else None
+    with RemoteProject(project).open(
+        session, host, run_service, service, image, list(options), list(command), size, dict(variables)
+    ) as request:
+        return _attach_streams(request, 0, terminal=terminal)
+
+
+def _attach_streams(request: Request[int], source: int, *, terminal: bool) -> int:
+    with _hand_over_terminal(request) if terminal else contextlib.nullcontext():
         threading.Thread(target=_pass_input, args=(request, source), daemon=True).start()
         while (frame := request.receive())[0] != ANSWER:
             stream = sys.stdout.buffer if frame[0] == DATA else sys.stderr.buffer

@@ -1,0 +1,58 @@
+"""Chooses the host and the image for `run`."""
+
+from __future__ import annotations
+
+from shlex import quote
+from typing import NamedTuple
+
+from overweave.agent.project.one_offs import find_release_image
+from overweave.core.errors import Refused
+from overweave.overlay.session import Session
+from overweave.projects.releases.history import find_history
+from overweave.projects.survey.facts import States, find_placement
+from overweave.projects.survey.remote import RemoteProject
+
+
+class OneOff(NamedTuple):
+    """A new container of a service. ``image`` is an ID, or "" for the image that the host's files name."""
+
+    project: str
+    service: str
+    host: str
+    image: str
+
+
+def prepare_one_off(session: Session, project: str, states: States, service: str, on: str) -> OneOff:
+    """Return the container for `run`, on the host ``on``, or else the first that has the service. Raises
+    `Refused` unless it would be of the running release."""
+    placed = find_placement(states)["services"].get(service)
+    placed = placed or [host for host, state in states.items() if state.list_containers(service)]
+    hosts = [host for host in states if host in placed and on in ("", host)]
+    if not hosts:
+        raise Refused(f"service {service} is placed on no such host that answers", hint="see `overweave ps`")
+    # A job has no container on the host to which it has moved, and may lack its image there.
+    host = next((host for host in hosts if states[host].list_containers(service)), hosts[0])
+    return OneOff(project, service, host, _find_image(session, project, states, service, host))
+
+
+def _find_image(session: Session, project: str, states: States, service: str, host: str) -> str:
+    history, deploy = find_history(states), f"`overweave up -p {project} {quote(service)}`"
+    if not history["running"]:
+        return ""
+    if service in history["unfinished"]:
+        raise Refused(
+            f"the update of {service} is half done, so its files may not be those of a release",
+            hint=f"`overweave rollback -p {project}` takes it back; {deploy} finishes it",
+        )
+    if host in find_placement(states)["behind"].get(service, ()):
+        raise Refused(f"{service} has missed an update here", host=host, hint=f"{deploy} catches up")
+    version = history["running"].get(service)
+    contents = version["images"].get("", []) if version else []
+    image = RemoteProject(project).call(session, host, find_release_image, service, contents)
+    if image is None:
+        raise Refused(
+            f"the image of {service} in the running release is not on this host",
+            host=host,
+            hint=f"{deploy} deploys it from your files, with its image",
+        )
+    return image
