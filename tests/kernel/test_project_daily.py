@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 from tests.kernel.project_fleet import tool
+from tests.kernel.project_fleet.history import write_project
 from tests.kernel.test_project_data import Shop
 
 from overweave.core.errors import OverweaveError
@@ -147,3 +148,64 @@ def test_run_works_in_a_project_without_a_release(shop):
     with pytest.raises(OverweaveError):
         deploy_worker(shop, environment={"CRASH": "1"})
     assert run(shop, "worker").config["image"] == "app"
+
+
+def refuse_all(shop, service="db"):
+    """Return the refusal that `start`, `restart` and `run` have in common."""
+    (refusal,) = {
+        refuse(start, shop, service),
+        refuse(start, shop, service, restarts=True),
+        refuse(run, shop, service),
+    }
+    return refusal
+
+
+def test_database_does_not_start_without_its_disk(shop):
+    shop.c.do("mkdir /mnt/pg /mnt/disk; mount --bind /mnt/disk /mnt/pg")
+    shop.find(shop.start("/mnt/pg:/data").c).is_running = False
+    shop.c.do("umount /mnt/pg")
+    assert "is on a disk that is not mounted at /mnt/pg" in refuse_all(shop)
+    assert shop.list_databases() == {}
+    shop.c.do("mount --bind /mnt/disk /mnt/pg")
+    start(shop)
+    assert shop.list_databases() == {"c": ["row"]}
+
+
+def test_database_that_has_lost_its_data_starts_empty_only_on_request(shop):
+    shop.find(shop.start().c).is_running = False
+    shop.c.do("rm /srv/docker/volumes/shop_data/_data/row")
+    type_up(shop, refuse_all(shop))
+    assert shop.list_databases() == {"c": []}
+
+
+@pytest.mark.parametrize("last_step", ["stop db", "copy and verify", "remove db"])
+def test_run_does_not_use_the_target_of_an_unfinished_move(shop, last_step):
+    steps = shop.start().plan("--place=db=b --move-data").plan.steps
+    end = next(index for index, step in enumerate(steps) if str(step).startswith(last_step))
+    tool.run_steps(shop.hosts, steps[: end + 1])
+    type_up(shop, refuse(run, shop, "db"))
+    assert shop.list_databases() == {"b": ["row"]}
+    assert run(shop, "db").mounts == shop.find(shop.b).mounts
+
+
+def test_service_does_not_start_beside_the_container_of_its_former_name(shop):
+    former = shop.find(shop.start().c)
+    write_project(shop.folder, "pg")
+    shop.up("--use-data=pg")
+    shop.find(shop.c, "pg").is_running = False
+    shop.c.engine.containers.append(former)
+    former.is_running = True
+    assert "`overweave stop -p shop db`" in refuse_all(shop, "pg")
+    former.is_running = False
+    start(shop)
+    assert [c.service for c in shop.c.engine.containers if c.is_running] == ["pg"]
+    assert "no part of the running release" in refuse(start, shop, "db")
+
+
+def test_services_that_share_a_volume_start_beside_each_other(shop):
+    shared = {"image": "app", "volumes": ["/mnt/media:/data"]}
+    write_services(shop, db=shared, worker=shared)
+    shop.up("--place=db=c --place=worker=c")
+    shop.write(shop.c, "row")
+    (worker := shop.find(shop.c, "worker")).is_running = False
+    assert (start(shop, "worker"), worker.is_running) == ([], True)

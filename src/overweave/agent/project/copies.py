@@ -60,6 +60,14 @@ def _list_asides(path: str) -> list[str]:
     )
 
 
+def inspect_copies(project: HostProject) -> dict[str, Any]:
+    """Return the fields of the tool's `DataState` by key. Unlike `list_copies`, this measures nothing."""
+    marks = project.record["data"]
+    return {
+        key: inspect_data(project, key, checks_seal=marks.get(key) != LEFT) for key in list_data_keys(project)
+    }
+
+
 def list_copies(project: HostProject) -> dict[str, Any]:
     """Return the fields of the tool's `DataState` and `Extent` by key."""
     found, claims = {}, _list_claims(project)

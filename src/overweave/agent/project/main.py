@@ -12,7 +12,7 @@ from typing import Any
 
 from .console import attach_docker
 from .control import receive_container_files, send_container_files, start_containers
-from .copies import list_copies, remove_copy
+from .copies import inspect_copies, list_copies, remove_copy
 from .data import leave_data, measure_data, receive_data, renew_place, require_room, seal_data, send_data
 from .files import compare_files, copy_files, delete_unused_files
 from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
@@ -38,6 +38,7 @@ UNLOCKED: tuple[Any, ...] = (
     send_image,
     describe_image,
     measure_data,
+    inspect_copies,
     list_copies,
     read_history,
     read_snapshot,

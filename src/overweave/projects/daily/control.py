@@ -16,6 +16,7 @@ from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
 from overweave.remote.steps.context import StepContext
 
+from .data_guard import require_valid_data
 from .running_release import describe_mismatch, is_job
 
 WHY = "you have said so"
@@ -60,7 +61,8 @@ def plan_start(
     """Return the stages that start services where they are placed. A restart goes host by host, and includes
     the services that restart with the named ones.
 
-    Raises `Refused` for a named service without a container of the running release.
+    Raises `Refused` for a named service without a container of the running release, and for any whose data
+    is not in order.
     """
     starts: dict[str, list[str]] = {}
     refusals = []
@@ -74,6 +76,7 @@ def plan_start(
             else:
                 session.progress(host, f"warning: {name} is not started: its container {mismatch}")
     raise_refusals(refusals)
+    require_valid_data(session, project, states, starts)
     return list(_plan_stages(project, states, starts, seconds, restarts=restarts))
 
 

@@ -12,6 +12,8 @@ from overweave.projects.releases.history import find_history
 from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
 
+from .data_guard import require_valid_data
+
 
 class OneOff(NamedTuple):
     """A new container of a service. ``image`` is an ID, or "" for the image that the host's files name."""
@@ -24,7 +26,7 @@ class OneOff(NamedTuple):
 
 def prepare_one_off(session: Session, project: str, states: States, service: str, on: str) -> OneOff:
     """Return the container for `run`, on the host ``on``, or else the first that has the service. Raises
-    `Refused` unless it would be of the running release."""
+    `Refused` unless it would be of the running release, and on valid data."""
     placed = find_placement(states)["services"].get(service)
     placed = placed or [host for host, state in states.items() if state.list_containers(service)]
     hosts = [host for host in states if host in placed and on in ("", host)]
@@ -32,6 +34,7 @@ def prepare_one_off(session: Session, project: str, states: States, service: str
         raise Refused(f"service {service} is placed on no such host that answers", hint="see `overweave ps`")
     # A job has no container on the host to which it has moved, and may lack its image there.
     host = next((host for host in hosts if states[host].list_containers(service)), hosts[0])
+    require_valid_data(session, project, states, {service: [host]})
     return OneOff(project, service, host, _find_image(session, project, states, service, host))
 
 

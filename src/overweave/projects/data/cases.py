@@ -167,7 +167,7 @@ class CaseFinder:
         staying = {*wanted, *self.list_kept_holders(key, storage.services)}
         leaving = [copy for copy in holders if copy.host not in staying]
         spares = [c for c in copies.values() if c.state in FOUND_BY_STATE and c.host not in wanted]
-        situation = _find_situation(holders, leaving, arriving, spares, is_writable=storage.is_writable)
+        situation = find_situation(holders, leaving, arriving, spares, is_writable=storage.is_writable)
         situation = Situation.OTHER_PROJECT if other else situation
         return Case(situation, storage.users, key, key, holders, leaving, arriving, spares, other=other)
 
@@ -268,7 +268,7 @@ class CaseFinder:
                     yield Case(Situation.RENAMED_SERVICE, new, key, key, holders, other=sorted(former))
 
 
-def _find_situation(
+def find_situation(
     holders: Sequence[Copy],
     leaving: Sequence[Copy],
     arriving: Sequence[Copy],
