@@ -16,7 +16,8 @@ from overweave.agent.model.releases import (
 
 from .images import inspect_image
 from .project import HostProject, run_program
-from .snapshots import locate_releases, prune_snapshots
+from .saved_contents import locate_releases
+from .snapshots import prune_snapshots
 from .state import list_entries
 
 if TYPE_CHECKING:

@@ -1,7 +1,6 @@
 """Saves the files that a project runs with, so that a later run can return to them.
 
-A project's folder of releases has a list of files for each snapshot, and each content once, named by its
-digest.
+A project's folder of releases has a list of files for each snapshot, and their contents.
 """
 
 from __future__ import annotations
@@ -10,33 +9,29 @@ import contextlib
 import hashlib
 import json
 import os
-import shutil
 import stat
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.placement import STATE_FOLDER, is_within
+from overweave.agent.model.placement import is_within
 from overweave.agent.model.releases import HostVersion
 from overweave.agent.model.shipping import (
-    FOLDER,
-    LINK,
+    SPECIAL,
     SavedFile,
     Snapshot,
+    has_content,
     list_saved_files,
     list_scopes,
 )
 
 from .file_actions import enter_parent
-from .frames import CHUNK_BYTES, DATA, END, send_frame
+from .frames import CHUNK_BYTES, DATA, END, NOTE, send_frame
 from .images import inspect_image
 from .origins import read_signature
-from .project import HostProject, run_program, write_durably
+from .project import HostProject, write_durably
+from .saved_contents import CONTENTS_FOLDER, NO_LINKS_MARK, ContentStore, locate_contents, locate_releases
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Container, Mapping, Sequence
-
-
-def locate_releases(project: HostProject) -> str:
-    return f"{STATE_FOLDER}/{project.name}.releases"
 
 
 def _list_bind_mounts(project: HostProject, services: Container[str]) -> dict[str, str]:
@@ -53,16 +48,16 @@ def save_snapshot(
 ) -> dict[str, HostVersion]:
     """Save the shipped files, and return the parts of a `Version` that the host knows of each service.
     ``services`` has the images that each one mounts."""
-    os.makedirs(store := f"{locate_releases(project)}/files", 0o700, exist_ok=True)
     started = project.record["started"]
     mounted = {path for name in started for path in _list_bind_mounts(project, [name]).values()}
-    stored, files = set(os.listdir(store)), {}
+    store, files = ContentStore(project), {}
     # The copy of a Compose file counts, and not the one in an adopted folder.
     for path in sorted(project.manifest, key=lambda path: is_within(path, project.record["folder"])):
-        with contextlib.suppress(OSError):
-            files[_relate_path(project, path)] = _save_file(project, path, list_scopes(path, mounted), stored)
-    run_program("", "sync", "-f", store)
-    snapshot = {"folder": project.record["folder"], "services": sorted(services), "files": files}
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            if saved := _save_file(project, path, list_scopes(path, mounted), store):
+                files[_relate_path(project, path)] = saved
+    store.commit()
+    snapshot = Snapshot(folder=project.record["folder"], services=sorted(services), files={**files})
     write_durably(f"{locate_releases(project)}/{number}.json", snapshot)
     return {
         name: _describe_version(project, name, images) for name, images in services.items() if name in started
@@ -78,32 +73,33 @@ def _relate_path(project: HostProject, path: str) -> str:
     return os.path.relpath(path, project.record["folder"])
 
 
-def _save_file(project: HostProject, path: str, mounts: list[str], stored: set[str]) -> SavedFile:
-    """Store a file's content, and return its signature, mode, owner and group. Raises `OSError`."""
-    signature, mode, _ = project.manifest[path]
+def _save_file(project: HostProject, path: str, mounts: list[str], store: ContentStore) -> SavedFile | None:
+    """Store the content of a shipped file, and return its entry; None if it is a container's by now.
+    ``mounts`` are those that contain it."""
+    shipped = project.manifest[path]
+    is_writable = bool(mounts and list_scopes(path, project.record["writable"]))
     with enter_parent(mounts[0] if mounts else path, path) as name:
-        info = os.lstat(name)
-        if stat.S_ISREG(info.st_mode) and not mounts:
-            signature = read_signature(name)  # An edit by hand is a part of what runs.
-        if not signature.startswith((FOLDER, LINK)) and signature not in stored:
-            if read_signature(name) != signature:
-                raise FileNotFoundError
-            is_read_only = bool(mounts) and not list_scopes(path, project.record["writable"])
-            _store_content(name, f"{locate_releases(project)}/files/{signature}", may_link=is_read_only)
-            stored.add(signature)
+        info, signature = os.lstat(name), shipped.signature
+        is_regular = stat.S_ISREG(info.st_mode)
+        is_missing = has_content(signature) and signature not in store
+        may_differ = not is_regular or info.st_mtime_ns != shipped.stamp
+        # An edit by hand is a part of what runs. In a mount, the shipped content counts while we have it.
+        if (is_regular and not mounts) or (is_missing and may_differ):
+            signature = read_signature(name)
+        is_theirs = is_writable and signature != shipped.signature
+        if has_content(signature) and signature not in store and not is_theirs:
+            try:
+                signature = store.add_file(name)
+            except OSError as e:
+                # The entry stays, so that the release is known to be incomplete.
+                send_frame(NOTE, f"warning: {path} can't be kept for a rollback: {e.strerror}")
+    if signature != shipped.signature:
+        if is_writable or signature in ("", SPECIAL):
+            return None
+        if mounts:
+            send_frame(NOTE, f"warning: {path} was changed on this host, and the release keeps it as it is")
+    mode = shipped.mode if is_regular or signature == shipped.signature else stat.S_IMODE(info.st_mode)
     return SavedFile(signature, mode, info.st_uid, info.st_gid)
-
-
-def _store_content(name: str, target: str, *, may_link: bool) -> None:
-    """A link takes no room, and keeps the content because `up` replaces a file instead of writing it."""
-    with contextlib.suppress(OSError):
-        if may_link:
-            os.link(name, target, follow_symlinks=False)
-            return
-    with open(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as source:
-        with open(f"{target}.new", "wb") as copy:
-            shutil.copyfileobj(source, copy)
-        os.replace(f"{target}.new", target)
 
 
 def digest_settings(settings: str, content: str) -> str:
@@ -143,7 +139,7 @@ def read_snapshot(project: HostProject, number: int) -> Snapshot | None:
 def send_saved_files(project: HostProject, signatures: Sequence[str]) -> None:
     """Stream each content with an end mark. The tool checks it against its digest."""
     for signature in signatures:
-        path = f"{locate_releases(project)}/files/{os.path.basename(signature)}"
+        path = f"{locate_contents(project)}/{os.path.basename(signature)}"
         with contextlib.suppress(FileNotFoundError), open(
             os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb"
         ) as file:
@@ -156,9 +152,13 @@ def prune_snapshots(project: HostProject, kept: Collection[int]) -> None:
     """Remove the other snapshots, and the contents that only they have."""
     if not os.path.isdir(folder := locate_releases(project)):
         return
-    for name in {*os.listdir(folder)} - {"files", *(f"{number}.json" for number in kept)}:
+    for name in {*os.listdir(folder)} - {
+        CONTENTS_FOLDER,
+        NO_LINKS_MARK,
+        *(f"{number}.json" for number in kept),
+    }:
         os.unlink(f"{folder}/{name}")
     snapshots = filter(None, (read_snapshot(project, number) for number in kept))
     needed = {file.signature for snapshot in snapshots for file in list_saved_files(snapshot).values()}
-    for name in {*os.listdir(f"{folder}/files")} - needed:
-        os.unlink(f"{folder}/files/{name}")
+    for name in {*os.listdir(locate_contents(project))} - needed:
+        os.unlink(f"{locate_contents(project)}/{name}")
