@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import overweave
-from overweave.agent.model.placement import make_empty_record
+from overweave.agent.model.placement import FORMAT_VERSION, make_empty_record
 from overweave.cli.shell import catalogue
 from overweave.core.command import CommandResult
 from overweave.remote.facts.installed import projects
@@ -52,7 +52,10 @@ def test_task_still_looks_at_the_projects(task):
 
 
 def test_damaged_record_is_named_and_does_not_hide_the_others():
-    whole, newer = json.dumps(make_empty_record()), json.dumps(make_empty_record() | {"version": 2})
+    whole, newer = (
+        json.dumps(make_empty_record()),
+        json.dumps(make_empty_record() | {"version": FORMAT_VERSION + 1}),
+    )
     lines = f"blog {{\nshop {whole}\nnews {newer}\n"
     results = [
         CommandResult(query, 0, text, "")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import os
+import shlex
 import zlib
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
@@ -10,13 +12,16 @@ from .data_keys import ANONYMOUS, parse_key
 from .releases import History, make_empty_history
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
 ROOT = "/srv/overweave"
 STATE_FOLDER = f"{ROOT}/.state"
 SCRATCH_FOLDER = f"{STATE_FOLDER}/scratch"
 DRAIN_FILE = f"{STATE_FOLDER}/drained"
-FORMAT_VERSION = 1
+FORMAT_VERSION = 2
+"""Raise it whenever a build that ignores a new field of the record would do harm: such a build then refuses
+the project. Format 1 has grown from 9 to 18 fields, so its readers can't be told apart."""
+NEWER_FORMAT = "a newer Overweave has written it"
 NOT_RUNNING, MISPLACED = "placement.missing", "placement.stray"
 OWN, PARTIAL, ARRIVED, LEFT = "own", "partial", "arrived", "left"
 """A host's marks on its copy of some data: a service has started on it; a release before `DataPlace` had
@@ -233,13 +238,59 @@ def make_empty_record() -> ProjectRecord:
     )
 
 
-def complete_record(saved: Any) -> Any:
-    """Return a saved record with the fields that earlier releases did not write. Raises `ValueError` for one
-    of another format."""
-    if saved["version"] != FORMAT_VERSION:
-        raise ValueError("a newer Overweave has written it")
+def complete_record(saved: Any) -> ProjectRecord:
+    """Return a saved record in the present format, with the fields that earlier builds did not write. Raises
+    `ValueError` if it is damaged, or of a newer format."""
+    version = saved.get("version") if isinstance(saved, dict) else None
+    if not isinstance(version, int) or version < 1:
+        raise ValueError("it has no version")
+    if version > FORMAT_VERSION:
+        raise ValueError(NEWER_FORMAT)
+    if "placement" not in saved:
+        raise ValueError("it has no placement")
     empty = make_empty_record()
-    return {**empty, **saved, "placement": {**empty["placement"], **saved["placement"]}}
+    record: ProjectRecord = _complete_fields(saved, empty)
+    record["placement"] = _complete_fields(record["placement"], empty["placement"])
+    record["history"] = _complete_fields(record["history"], empty["history"])
+    record["version"] = FORMAT_VERSION
+    return record
+
+
+def _complete_fields(saved: Mapping[str, object], empty: Mapping[str, object]) -> Any:
+    """Return the saved fields, and the ``empty`` value of each missing one. Raises `ValueError`."""
+    for name, default in empty.items():
+        kind = (int, float) if isinstance(default, (int, float)) else type(default)
+        if default is not None and not isinstance(saved.get(name, default), kind):
+            raise ValueError(f"its field `{name}` is damaged")
+    return {**empty, **saved}
+
+
+def locate_record(project: str) -> str:
+    return f"{STATE_FOLDER}/{project}.json"
+
+
+def describe_damage(project: str, damage: str) -> str:
+    """Return the message for a record that can't be read for this reason."""
+    return f"the record of project {project}, {locate_record(project)}, can't be read: {damage}"
+
+
+def advise_on_damage(project: str, damage: str) -> str:
+    """Return the remedy for a record that can't be read for this reason."""
+    if damage == NEWER_FORMAT:
+        return "use that Overweave, or a later one, for this project"
+    path = locate_record(project)
+    return (
+        f"run `sudo mv {shlex.quote(path)} {shlex.quote(f'{path}.damaged')}` there, and then `overweave up`, "
+        "which writes a new record"
+    )
+
+
+def parse_drain(text: str) -> Drain:
+    """Return the mark in a host's `DRAIN_FILE`. A damaged one still marks the host."""
+    try:
+        return Drain(former=dict(json.loads(text)["former"]))
+    except (ValueError, LookupError, TypeError):
+        return Drain(former={})
 
 
 def is_within(path: str, folder: str) -> bool:

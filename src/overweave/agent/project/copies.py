@@ -26,6 +26,8 @@ from .project import HostProject, run_program
 from .state import get_label, get_name, read_records
 
 ASIDE_SUFFIX = r"\.before-\d{8}-\d{6}-\d+"
+UNREADABLE = "unreadable"
+"""In place of a mark: the project's record can't be read, so any place may be its own."""
 
 
 class Claim(NamedTuple):
@@ -37,8 +39,9 @@ class Claim(NamedTuple):
 
 
 def _list_claims(project: HostProject) -> list[Claim]:
-    others = (HostProject(name) for name in read_records() if name != project.name)
-    return [
+    records, damage = read_records()
+    others = (HostProject(name) for name in records if name != project.name)
+    return [Claim(name, Place(""), UNREADABLE) for name in damage] + [
         Claim(other.name, locate_data(other, key), mark)
         for other in others
         for key, mark in other.record["data"].items()
@@ -102,6 +105,8 @@ def _find_need(project: HostProject, key: str, place: Place, claims: list[Claim]
     if is_within(project.record["folder"], place.path):
         return "the project's Compose files"
     for claim in claims:
+        if claim.mark == UNREADABLE:
+            return f"perhaps the project {claim.project}, whose record can't be read"
         if claim.mark != LEFT and _overlaps(place, claim.place):
             return f"the project {claim.project}"
     for other in (other for other, mark in project.record["data"].items() if mark == OWN and other != key):

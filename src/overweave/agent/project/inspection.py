@@ -16,8 +16,8 @@ from overweave.agent.model.data_keys import (
 )
 from overweave.agent.model.needs import Inputs, Needs, Ports
 from overweave.agent.model.placement import (
-    DRAIN_FILE,
     LEFT,
+    Drain,
     ProjectRecord,
     ServiceContainer,
     is_anonymous,
@@ -31,10 +31,21 @@ from .images import inspect_image
 from .places import ANONYMOUS_NAME, DataReport, inspect_data, list_data_keys, observe_data
 from .ports import describe_holder, find_port_holders, is_listening, list_missing_addresses
 from .project import ENVIRONMENT, HostProject, get_login_home
+from .records import read_drain
 from .state import describe_container, get_label, get_name, list_entries, read_records
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+
+
+class Survey(TypedDict):
+    """All projects on a host. ``damage`` says why a project's record can't be read, and ``containers`` have
+    the fields of a `ServiceContainer`."""
+
+    records: dict[str, ProjectRecord]
+    damage: dict[str, str]
+    containers: Sequence[Sequence[Any]]
+    drain: Drain | None
 
 
 class NeedsReport(TypedDict):
@@ -61,7 +72,7 @@ class ProjectReport(NeedsReport):
     has_new_facts: bool
     listening: list[str]
     definitions: dict[str, Any]
-    is_drained: bool
+    drain: Drain | None
     has_files: bool
 
 
@@ -69,9 +80,11 @@ def read_history(project: HostProject) -> History:
     return project.record["history"]
 
 
-def survey_projects(project: HostProject) -> Any:
+def survey_projects(project: HostProject) -> Survey:
     """Return the records and the containers of all projects."""
-    return read_records(), _describe_containers(project, list_entries(project.engine))
+    records, damage = read_records()
+    containers = _describe_containers(project, list_entries(project.engine))
+    return Survey(records=records, damage=damage, containers=containers, drain=read_drain(project))
 
 
 def _describe_containers(project: HostProject, entries: list[Any]) -> list[ServiceContainer]:
@@ -173,7 +186,7 @@ def inspect_project(
             if e["State"] == "running" and is_listening(project, e["Id"])
         ],
         "definitions": json.loads(project.render_files()) if renders else {},
-        "is_drained": os.path.exists(DRAIN_FILE),
+        "drain": read_drain(project),
         "has_files": bool(project.manifest),
         **_inspect_needs(project, **needs),
     }

@@ -21,9 +21,10 @@ from .images import build_images, pull_image
 from .inspection import inspect_project, read_history, survey_projects
 from .one_offs import find_release_image, run_service
 from .project import HostProject, create_root, lock_records
-from .records import mark_host, update_record
+from .records import mark_host, read_drain, update_record
 from .releases import update_history
 from .replacement import settle_updates
+from .saved_contents import replace_links
 from .scratch import verify_files
 from .services import remove_secrets, remove_services, remove_volumes, start_services, stop_services
 from .snapshots import read_snapshot, save_snapshot, send_saved_files
@@ -41,6 +42,7 @@ UNLOCKED: tuple[Any, ...] = (
     inspect_copies,
     list_copies,
     read_history,
+    read_drain,
     read_snapshot,
     send_saved_files,
     send_container_files,
@@ -87,13 +89,16 @@ def main(token: str) -> None:
     kind, function = ANSWER, None
     with contextlib.suppress(EOFError, BrokenPipeError):
         while kind == ANSWER and function not in (attach_docker, run_service):
-            request, project, values, keywords = json.loads(read_frame()[1])
+            request, name, values, keywords = json.loads(read_frame()[1])
             function = functions[request]
             try:
                 if function in WRITING:
                     create_root()
                 with contextlib.nullcontext() if function in UNLOCKED else lock_records():
-                    value = function(HostProject(project), *values, **keywords)
+                    project = HostProject(name)
+                    if function in WRITING:
+                        replace_links(project)
+                    value = function(project, *values, **keywords)
             except Exception as e:
                 kind, value = FAILED, e.args if isinstance(e, Failure) else [f"{request} failed: {e}"]
             send_frame(kind, value)

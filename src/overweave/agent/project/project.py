@@ -15,7 +15,16 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.file_stamps import DigestCache
-from overweave.agent.model.placement import ROOT, STATE_FOLDER, RecordFields, is_within, make_empty_record
+from overweave.agent.model.placement import (
+    ROOT,
+    STATE_FOLDER,
+    RecordFields,
+    advise_on_damage,
+    describe_damage,
+    is_within,
+    locate_record,
+    make_empty_record,
+)
 from overweave.agent.model.shipping import (
     Manifest,
     decode_manifest,
@@ -24,7 +33,7 @@ from overweave.agent.model.shipping import (
 from overweave.agent.runtime.engine import SOCKET, EngineClient
 
 from .frames import BUSY, CHUNK_BYTES, DATA, END, Failure, read_chunks, send_frame
-from .state import get_label, list_entries, read_records
+from .state import get_label, list_entries, read_record
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterator, Mapping
@@ -49,7 +58,10 @@ class HostProject:
 
     def __init__(self, name: str) -> None:
         self.name, self.engine = name, EngineClient(ENGINE_SECONDS)
-        self.record = read_records().get(name) or make_empty_record()
+        try:
+            self.record = read_record(name) or make_empty_record()
+        except ValueError as e:
+            raise Failure(describe_damage(name, str(e)), "", advise_on_damage(name, str(e))) from e
 
     @functools.cached_property
     def manifest(self) -> Manifest:
@@ -67,7 +79,7 @@ class HostProject:
         self.record.update(fields)  # type: ignore[typeddict-item]  # mypy fears keys that the type lacks.
 
     def save_record(self) -> None:
-        write_durably(f"{STATE_FOLDER}/{self.name}.json", self.record)
+        write_durably(locate_record(self.name), self.record)
 
     def save_manifest(self) -> None:
         write_durably(f"{STATE_FOLDER}/{self.name}.files", encode_manifest(self.manifest))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from overweave.agent.model.placement import DRAIN_FILE, Drain, RecordFields
+from overweave.agent.model.placement import DRAIN_FILE, Drain, RecordFields, parse_drain
 
 from .project import HostProject, write_durably
 
@@ -19,3 +19,12 @@ def mark_host(project: HostProject, drain: Drain | None) -> None:
         write_durably(DRAIN_FILE, drain)
     elif os.path.exists(DRAIN_FILE):
         os.unlink(DRAIN_FILE)
+
+
+def read_drain(project: HostProject) -> Drain | None:
+    """Return the host's mark, if it is drained."""
+    try:
+        with open(DRAIN_FILE, encoding="ascii", errors="replace") as file:
+            return parse_drain(file.read())
+    except (FileNotFoundError, NotADirectoryError):
+        return None

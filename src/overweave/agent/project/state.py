@@ -12,7 +12,9 @@ from overweave.agent.model.placement import (
     ProjectRecord,
     ServiceContainer,
     complete_record,
+    describe_damage,
     find_misplacements,
+    locate_record,
 )
 from overweave.agent.runtime.engine import EngineClient
 
@@ -23,18 +25,31 @@ LABEL = "com.docker.compose."
 MAX_JOB_SECONDS = 600
 
 
-def read_records() -> dict[str, ProjectRecord]:
-    """Return the host's records by project. Raises `ValueError` for one that can't be read."""
-    records = {}
+def read_record(project: str) -> ProjectRecord | None:
+    """Return a project's record, if the host has one. Raises `ValueError` with why it can't be read."""
+    try:
+        with open(locate_record(project), "rb") as file:
+            saved = json.load(file)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except OSError as e:
+        raise ValueError(e.strerror) from e
+    except (ValueError, RecursionError) as e:
+        raise ValueError("it is not valid JSON") from e
+    return complete_record(saved)
+
+
+def read_records() -> tuple[dict[str, ProjectRecord], dict[str, str]]:
+    """Return the host's records, and why each of the others can't be read, both by project."""
+    records, damage = {}, {}
     for name in sorted(os.listdir(STATE_FOLDER)) if os.path.isdir(STATE_FOLDER) else ():
         project, suffix = os.path.splitext(name)
-        if suffix == ".json":
-            try:
-                with open(f"{STATE_FOLDER}/{name}", "rb") as file:
-                    records[project] = complete_record(json.load(file))
-            except (OSError, ValueError, LookupError, TypeError) as e:
-                raise ValueError(f"{STATE_FOLDER}/{name} can't be read: {e}") from e
-    return records
+        try:
+            if suffix == ".json" and (record := read_record(project)):
+                records[project] = record
+        except ValueError as e:
+            damage[project] = str(e)
+    return records, damage
 
 
 def get_label(entry: Any, name: str) -> str:
@@ -105,11 +120,9 @@ def _has_finished(container: Any) -> bool:
 
 def list_misplacements(engine: EngineClient) -> Iterator[tuple[str, str, str]]:
     """Yield the check, the container and the problem for each service that contradicts the host's records."""
-    try:
-        records = read_records()
-    except ValueError as e:
-        yield NOT_RUNNING, "", str(e)
-        return
+    records, damage = read_records()
+    for project, reason in damage.items():
+        yield NOT_RUNNING, project, describe_damage(project, reason)
     entries = list_entries(engine) if records else ()
     for project, record in records.items():
         containers = [describe_container(engine, e) for e in entries if get_label(e, "project") == project]

@@ -16,7 +16,12 @@ from overweave.cli.execution.runner import TaskRun
 from overweave.cli.report.projects import Row, list_rows
 from overweave.core.errors import FleetError, Refused, UsageError
 from overweave.core.wording import join_first_items
-from overweave.projects.survey.facts import States, find_placement, survey_fleet
+from overweave.projects.survey.facts import (
+    States,
+    is_deployed,
+    require_readable,
+    survey_fleet,
+)
 
 COMMAND_HELP = {
     "on": "the host, if the service runs on several (default: the first)",
@@ -44,10 +49,11 @@ def find_projects(
         hint = f"--project takes one of {', '.join(found)}" if found else "`overweave up` starts one"
         raise UsageError(f"the hosts have no project {name!r}" if name else "no project is named", hint=hint)
     projects = {
-        key: states
-        for key, states in found.items()
-        if key in names or (not names and find_placement(states)["serial"])
+        key: states for key, states in found.items() if key in names or (not names and is_deployed(states))
     }
+    for key, states in projects.items():
+        if names or not services or any(state.list_containers(*services) for state in states.values()):
+            require_readable(key, states)
     known = sorted({row.service for row in list_rows(projects)})
     for service in (service for service in services if service not in known):
         raise UsageError(

@@ -12,6 +12,8 @@ from overweave.agent.model.placement import (
     NOT_RUNNING,
     STATE_FOLDER,
     Placement,
+    advise_on_damage,
+    describe_damage,
     find_misplacements,
 )
 from overweave.core.command import query
@@ -49,6 +51,7 @@ def check_placements(
     ]
     for name, states in ((name, states) for name, states in projects.items() if name in names or not names):
         placement = find_placement(states)
+        findings += _find_damage(name, states)
         for host, state in states.items():
             for check, service, problem in find_misplacements(placement, host, state.containers):
                 if check == NOT_RUNNING and (name, service) in ignored:
@@ -107,6 +110,19 @@ def confirm_outcomes(session: Session, project: ProjectPlan) -> Outcomes:
 
 def _list_ids(states: States, service: str) -> set[str]:
     return {container.id for state in states.values() for container in state.list_containers(service)}
+
+
+def _find_damage(project: str, states: States) -> Iterator[Finding]:
+    name = to_safe_line(project)
+    for host, state in states.items():
+        if state.damage:
+            yield error(
+                "placement.unmeasured",
+                describe_damage(name, state.damage),
+                matters="no task can work on that project",
+                fix=advise_on_damage(name, state.damage),
+                host=host,
+            )
 
 
 def _find_unfinished(project: str, states: States, ignored: Container[tuple[str, str]]) -> Iterator[Finding]:

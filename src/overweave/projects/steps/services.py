@@ -166,9 +166,7 @@ class StartServices(ServiceStep):
 
     def run(self, context: StepContext) -> None:
         hosts = {host for followed in self.follows.values() for host, _ in followed}
-        states = context.each(
-            hosts, lambda host: survey_host(context, host).get(self.project.name) or HostState()
-        )
+        states = context.each(hosts, lambda host: survey_host(context, host).get_state(self.project.name))
         services = {
             name: Started(
                 settings=settings,

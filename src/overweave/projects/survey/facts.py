@@ -8,16 +8,21 @@ from typing import Any, NamedTuple
 
 from overweave.agent.model.needs import Holder, HostImage, Ports
 from overweave.agent.model.placement import (
+    Drain,
     Placement,
     ProjectRecord,
     ServiceContainer,
+    advise_on_damage,
+    describe_damage,
     make_empty_record,
 )
 from overweave.agent.project.inspection import ProjectReport, survey_projects
 from overweave.agent.project.places import DataReport
-from overweave.core.errors import OverweaveError
+from overweave.agent.project.records import read_drain
+from overweave.core.errors import OverweaveError, Refused
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
 from overweave.overlay.session import Session
 from overweave.remote.facts.base.parsing import translate_parse_errors
 from overweave.remote.facts.installed.projects import merge_placements
@@ -70,8 +75,10 @@ class DataState(NamedTuple):
 
 @frozen
 class HostState:
-    """One project on one host. Only `up` gathers the fields after ``data``.
+    """One project on one host. Only `up` gathers the fields after ``drain``.
 
+    - ``damage``: why the host's record can't be read. ``record`` is then empty.
+    - ``drain``: the host's mark, if it is drained.
     - ``images``: by name, and those of the containers also by ID.
     - ``inputs``: each service's present `Started.inputs`.
     - ``listening``: the services that take TCP connections.
@@ -86,6 +93,8 @@ class HostState:
     record: ProjectRecord = field(default_factory=make_empty_record)
     containers: tuple[ServiceContainer, ...] = ()
     data: Mapping[str, DataState] = field(default_factory=dict)
+    damage: str = ""
+    drain: Drain | None = None
     images: Mapping[str, HostImage] = field(default_factory=dict)
     inputs: Mapping[str, str] = field(default_factory=dict)
     listening: Sequence[str] = ()
@@ -93,7 +102,6 @@ class HostState:
     named_images: Mapping[str, str] = field(default_factory=dict)
     conflicts: Iterable[tuple[str, str, str]] = ()
     machine: str = ""
-    is_drained: bool = False
     has_files: bool = False
     has_new_facts: bool = False
     port_holders: Sequence[tuple[Ports, Holder]] = ()
@@ -118,6 +126,10 @@ class HostState:
     def has_record(self) -> bool:
         return bool(self.record["host"])
 
+    @property
+    def is_drained(self) -> bool:
+        return self.drain is not None
+
     def get_data(self, key: str) -> DataState:
         return self.data.get(key, DataState())
 
@@ -139,16 +151,46 @@ States = Mapping[str, HostState]
 """One project on all hosts of a run."""
 
 
-def survey_host(run: Session | StepContext, host: str) -> dict[str, HostState]:
-    """Return a host's projects by name, also those that were started by hand."""
-    answer = RemoteProject("").call(run, host, survey_projects)
+class HostProjects(dict[str, HostState]):
+    """A host's projects by name. ``drain`` is the host's mark, which it may have without any project."""
+
+    drain: Drain | None = None
+
+    def get_state(self, project: str) -> HostState:
+        return self.get(project) or HostState(drain=self.drain)
+
+
+def survey_host(run: Session | StepContext, host: str) -> HostProjects:
+    """Return a host's projects, also those that were started by hand, and those with a damaged record."""
+    survey, projects = RemoteProject("").call(run, host, survey_projects), HostProjects()
     with translate_parse_errors("its list of projects can't be read", host=host):
-        records, rows = answer
-        containers = group_by_key((row[0], ServiceContainer(*row)) for row in rows)
-        return {
-            name: HostState(records.get(name) or make_empty_record(), tuple(containers.get(name, ())))
-            for name in (*records, *containers)
-        }
+        records, damage, projects.drain = survey["records"], survey["damage"], survey["drain"]
+        found = (ServiceContainer(*row) for row in survey["containers"])
+        containers = group_by_key((container.project, container) for container in found)
+        for name in (*records, *damage, *containers):
+            projects[name] = HostState(
+                records.get(name) or make_empty_record(),
+                tuple(containers.get(name, ())),
+                damage=to_safe_line(damage.get(name, "")),
+                drain=projects.drain,
+            )
+    return projects
+
+
+def survey_drains(session: Session) -> dict[str, Drain]:
+    """Return the marks of the drained hosts. Raises `FleetError` if a host does not answer."""
+    marks = session.each(session.fleet.names, lambda host: RemoteProject("").call(session, host, read_drain))
+    return {host: mark for host, mark in marks.all().items() if mark}
+
+
+def require_readable(project: str, states: States) -> None:
+    """Raise `Refused` if a host can't read its record of a project."""
+    for host, state in states.items():
+        if state.damage:
+            name = to_safe_line(project)
+            raise Refused(
+                describe_damage(name, state.damage), host=host, hint=advise_on_damage(name, state.damage)
+            )
 
 
 def survey_fleet(session: Session) -> tuple[dict[str, States], Mapping[str, OverweaveError]]:
@@ -157,9 +199,9 @@ def survey_fleet(session: Session) -> tuple[dict[str, States], Mapping[str, Over
     return group_by_project(outcome.values), outcome.errors
 
 
-def group_by_project(surveys: Mapping[str, Mapping[str, HostState]]) -> dict[str, States]:
+def group_by_project(surveys: Mapping[str, HostProjects]) -> dict[str, States]:
     names = sorted({name for projects in surveys.values() for name in projects})
-    return {name: {host: found.get(name) or HostState() for host, found in surveys.items()} for name in names}
+    return {name: {host: found.get_state(name) for host, found in surveys.items()} for name in names}
 
 
 def find_differing_replicas(states: States) -> dict[str, dict[str, list[str]]]:
@@ -177,3 +219,8 @@ def find_differing_replicas(states: States) -> dict[str, dict[str, list[str]]]:
 def find_placement(states: States) -> Placement:
     """Return the newest placement, with the names that its hosts have in this run."""
     return merge_placements({host: state.record for host, state in states.items()})
+
+
+def is_deployed(states: States) -> bool:
+    """Return whether `up` has started a project. Its only record may be one that can't be read."""
+    return bool(find_placement(states)["serial"]) or any(state.damage for state in states.values())

@@ -14,6 +14,7 @@ from overweave.agent.model.placement import (
     Placement,
     ProjectRecord,
     complete_record,
+    parse_drain,
 )
 from overweave.core.command import CommandResult, query_file, query_script
 from overweave.core.frozen import frozen
@@ -23,9 +24,10 @@ from overweave.remote.facts.base.question import define_question
 RECORDS_SCRIPT = """\
 cd "$1" 2> /dev/null || exit 0
 for file in *.json; do
-  [ ! -f "$file" ] || { printf '%s ' "${file%.json}" && cat "./$file" && echo; }
+  [ ! -f "$file" ] || { printf '%s ' "${file%.json}" && tr '\\r\\n' '  ' < "./$file"; echo; }
 done
 """
+"""Each record gets one line, whatever a damaged one has in it."""
 
 
 @frozen
@@ -40,14 +42,14 @@ class ProjectFacts:
 @define_question(query_script(RECORDS_SCRIPT, STATE_FOLDER), query_file('cat "$1"', DRAIN_FILE))
 def question(listed: CommandResult, drain: CommandResult) -> ProjectFacts:
     records, unreadable = {}, []
-    for name, _, text in (line.partition(" ") for line in listed.stdout.splitlines() if line):
+    for name, _, text in (line.partition(" ") for line in listed.stdout.split("\n") if line):
         try:
             record = complete_record(json.loads(text))
             merge_placements({"": record})
             records[name] = record
         except PARSE_ERRORS:
             unreadable.append(name)
-    return ProjectFacts(records, tuple(unreadable), json.loads(drain.stdout) if drain.stdout else None)
+    return ProjectFacts(records, tuple(unreadable), parse_drain(drain.stdout) if drain.stdout else None)
 
 
 def merge_placements(records: Mapping[str, ProjectRecord]) -> Placement:
