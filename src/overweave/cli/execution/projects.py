@@ -76,6 +76,8 @@ def choose_sources(fleet: Fleet, selection: Selection) -> list[ComposeSource]:
         if selection.name and naming.usual != name and naming.source in fleet.compose:
             # It may be a typo.
             Progress()("", f"warning: the inventory has no project {name}; taking {_format_files(naming)}")
+        if naming.source not in fleet.compose:
+            _warn_of_unused_entry(fleet, name or naming.usual, naming)
     return list(dict.fromkeys(_apply_options(*choice, selection) for choice in choices))
 
 
@@ -171,6 +173,18 @@ def _apply_options(naming: Naming, name: str, selection: Selection) -> ComposeSo
     )
 
 
+def _warn_of_unused_entry(fleet: Fleet, name: str, naming: Naming) -> None:
+    """Warn if the inventory has settings for a project that the command makes from other files."""
+    for source in fleet.compose:
+        has_settings = source != ComposeSource(source.file, source.overrides, source.project)
+        if has_settings and read_naming(source).usual == name:
+            Progress()(
+                "",
+                f"warning: the inventory has {name} with other files than {_format_files(naming)}, so its "
+                "settings, such as `env_files:` and `place:`, are not used",
+            )
+
+
 def _make_conflict_error(pinned: Sequence[Naming]) -> UsageError:
     given, env_files = pinned[0].given, pinned[0].env_files
     if os.environ.get(NAME_VARIABLE):
@@ -180,7 +194,7 @@ def _make_conflict_error(pinned: Sequence[Naming]) -> UsageError:
     return UsageError(
         f"{origin} names the project {given}, but the inventory has {', '.join(n.usual for n in pinned)}",
         hint=f"say which you mean: `-p {shlex.quote(given)}` for a project of that name, or "
-        f"{_format_name_options(pinned)} to use this run's settings for the inventory's",
+        f"{_format_name_options(pinned)} for the inventory's, with this run's variables",
     )
 
 

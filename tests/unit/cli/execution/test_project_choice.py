@@ -148,6 +148,12 @@ def test_second_project_keeps_the_entrys_places_and_profiles():
     assert (source.place, source.profiles) == ((("web", ("a",)),), ("debug",))
 
 
+def test_other_files_for_a_listed_project_warn_that_its_settings_are_not_used(capsys):
+    selection = Selection(["compose.yaml:more.yaml"], "notes", None)
+    assert describe(choose_sources(write_inventory(SECRET_NOTES), selection)) == "notes*"
+    assert "the inventory has notes with other files than compose.yaml:more.yaml" in capsys.readouterr().err
+
+
 def test_names_need_no_project_files(monkeypatch):
     monkeypatch.chdir("..")
     nothing, gone = Selection(None, "", None), write_inventory("{file: gone/compose.yaml, project: notes}")
