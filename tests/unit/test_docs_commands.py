@@ -12,7 +12,6 @@ from pathlib import Path
 
 import fabric
 import pytest
-from fabric.main import Fab
 from invoke.exceptions import Exit, ParseError
 
 from overweave.cli.execution.executor import FleetExecutor
@@ -61,8 +60,7 @@ class CommandLine:
 
     def parse(self, command: str) -> tuple[list[str], set[str]]:
         """The tasks that it calls, and the options that are given to them. Raises `ParseError`."""
-        # Ours tells the nearest right word, and ends.
-        program = Fab(
+        program = OverweaveProgram(
             name="overweave",
             binary="overweave",
             binary_names=["overweave"],
@@ -71,16 +69,13 @@ class CommandLine:
             config_class=fabric.Config,
         )
         program.create_config()
-        program.parse_core(shlex.split(command))
-        program.parse_collection()
-        options = {word for word in program.core.unparsed if word.startswith("--")}
-        if program.core.unparsed == ["help", "options"]:
-            return [], options
-        program.core.unparsed = expand_short_names(program.core.unparsed, self.names)
-        program.core.unparsed = OverweaveProgram._translate_compose_words(
-            program, program.core.unparsed, self.names, set()
-        )
-        program.parse_tasks()
+        try:
+            program.parse_core(shlex.split(command))
+            program.parse_collection()
+            options = {word for word in program.core.unparsed if word.startswith("--")}
+            program.parse_tasks()
+        except Exit as e:
+            raise (ParseError(e.message) if e.code else e) from None
         return [task.name for task in program.tasks], options
 
 
@@ -153,9 +148,9 @@ Say `fab\n  repair --gone ADDRESS`; then `fab status`.
 @pytest.mark.parametrize(
     ("command", "why"),
     [
-        ("fab trase web db", "No idea what 'trase' is!"),
-        ("fab trace web db --picture x", "No idea what '--picture' is!"),
-        ("fab trace web", "'trace' did not receive required positional arguments: 'target'"),
+        ("fab trase web db", "there is no task 'trase'"),
+        ("fab trace web db --picture x", "trace has no option '--picture'"),
+        ("fab trace web", "trace needs TARGET"),
     ],
 )
 def test_invalid_command_raises_parse_error(line, command, why):

@@ -115,19 +115,14 @@ def _is_compose_file(file: str, takes_compose: bool) -> bool:
     """Tell a Compose file from a configuration of Fabric, which may have any keys. A missing file is left to
     the task if that takes one, because Fabric would ignore it."""
     # Imported late: most commands have no -f.
-    import yaml
+    from overweave.inventory.compose.text import list_top_keys
 
     if (path := Path(file).expanduser()).suffix == ".py":
         return False
     if not path.is_file():
         return takes_compose
-    try:
-        documents = list(yaml.compose_all(path.read_bytes(), yaml.BaseLoader))
-    except (OSError, yaml.YAMLError, RecursionError):
-        return False  # Fabric says what is wrong with it.
-    keys = {
-        str(key.value) for node in documents if isinstance(node, yaml.MappingNode) for key, _ in node.value
-    }
+    # If it can't be read, Fabric says why.
+    keys = list_top_keys(path)
     return not keys & FABRIC_KEYS and bool(
         keys & (COMPOSE_KEYS if takes_compose else {"services", "include"})
     )

@@ -90,6 +90,15 @@ def read_document(path: Path) -> dict[str, Any]:
     return document
 
 
+def list_top_keys(path: Path) -> set[str]:
+    """Return the outermost keys of any YAML file, or none if it can't be read."""
+    try:
+        nodes = list(yaml.compose_all(path.read_bytes(), yaml.BaseLoader))
+    except (OSError, yaml.YAMLError, RecursionError):
+        return set()
+    return {str(key.value) for node in nodes if isinstance(node, yaml.MappingNode) for key, _ in node.value}
+
+
 def _adapt_error(path: Path, error: InventoryError) -> ComposeError:
     """Turn an error of the inventory's YAML reader into one about a Compose file."""
     if isinstance(error, TooManyValues):
