@@ -9,10 +9,14 @@ from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.history import write_project
 from tests.kernel.test_project_data import Shop
 
+from overweave.cli.report.projects import list_rows
+from overweave.core.compose import ComposeSource
 from overweave.core.errors import OverweaveError
+from overweave.projects.daily.checkout import warn_of_differences
 from overweave.projects.daily.console import run_one_off
 from overweave.projects.daily.control import plan_start
-from overweave.projects.daily.one_offs import prepare_one_off
+from overweave.projects.daily.down import plan_down
+from overweave.projects.daily.one_offs import prepare_one_off, survey_one_offs
 from overweave.projects.survey.facts import survey_fleet
 
 pytestmark = pytest.mark.kernel
@@ -209,3 +213,38 @@ def test_services_that_share_a_volume_start_beside_each_other(shop):
     shop.write(shop.c, "row")
     (worker := shop.find(shop.c, "worker")).is_running = False
     assert (start(shop, "worker"), worker.is_running) == ([], True)
+
+
+def compare_checkout(shop):
+    """Return what `run` says of the user's files."""
+    notes = []
+    session, project, states = survey(shop, notes)
+    one_off = prepare_one_off(session, project, states, "migrate", "")
+    warn_of_differences(session, ComposeSource(shop.folder), states[one_off.host], one_off)
+    return " ".join(notes)
+
+
+def test_run_says_in_what_the_checkout_differs(shop):
+    (shop.folder / "sql").mkdir(parents=True)
+    (shop.folder / "sql/1.sql").write_text("text")
+    deploy_worker(shop, volumes=["./sql:/sql:ro"], environment={"V": "old"})
+    assert compare_checkout(shop) == ""
+    (shop.folder / "sql/2.sql").write_text("text")
+    assert "in: mounted files;" in compare_checkout(shop)
+    file = shop.folder / "compose.yaml"
+    file.write_text(file.read_text().replace("old", "new"))
+    assert "in: mounted files, settings;" in compare_checkout(shop)
+    file.write_text("services: [")
+    assert compare_checkout(shop) == ""
+
+
+def test_one_off_container_is_listed_and_goes_down(shop):
+    deploy_worker(shop)
+    one_off = replace(shop.find(shop.c, "worker"), id="f" * 64, is_one_off=True)
+    shop.c.engine.containers += [one_off, other := replace(one_off, id="e" * 64, project="other")]
+    session, project, states = survey(shop, [])
+    one_offs = survey_one_offs(session, {project: states})
+    assert [row.name for row in list_rows({project: states}, one_offs) if row.is_one_off] == [one_off.name]
+    stages = plan_down(project, states, volumes=False, one_offs=one_offs)
+    tool.run_steps(shop.hosts, [step for stage in stages for step in stage.steps])
+    assert shop.c.engine.containers == [other]

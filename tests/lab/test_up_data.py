@@ -120,7 +120,7 @@ def test_backup_is_restored_onto_another_host_as_the_manual_says(hosts, create_p
     )
     kept = shop.fab("data", "--prune", "--yes").ok()
     assert list_states(shop) == [(2, "in use"), (3, "left behind")], "it was never copied"
-    shop.fab("data", *re.search("`(--prune [^`]*)`", kept.said)[1].split(), "--yes").ok()
+    shop.fab("data", *re.search("`(--prune [^`]*)`", kept.out)[1].split(), "--yes").ok()
     assert (shop.on(3, "docker volume ls -q"), ask(shop, 2)) == ("", "42")
     shop.on(2, "docker compose down; docker volume rm shop_data")
 

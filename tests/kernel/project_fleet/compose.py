@@ -17,7 +17,7 @@ OPTIONS = {
     "start": "",
     "restart": "--no-deps",
     "stop": "",
-    "run": f"--rm --no-deps --pull= --entrypoint= {EXEC_OPTIONS}",
+    "run": f"--rm --no-deps --name= --pull= --entrypoint= {EXEC_OPTIONS}",
 }
 
 

@@ -16,7 +16,10 @@ from subprocess import PIPE
 from typing import Any
 
 from .frames import CHUNK_BYTES, DATA, END, ERRORS, RESIZE, read_frame, send_frame
-from .project import HostProject, start_program, stop_program
+from .project import HostProject, start_program
+
+CONNECTION = (0, 1)
+"""The descriptors from and to the tool."""
 
 
 def attach_docker(
@@ -36,7 +39,8 @@ def attach_docker(
 def attach_program(
     words: list[str], size: list[int] | None, folder: str = "/", environment: dict[str, str] | None = None
 ) -> int:
-    """Pass the tool's input to `docker` and its output back, and return its exit code."""
+    """Pass the tool's input to `docker` and its output back, and return its exit code. Raises `OSError` or
+    `EOFError` if the tool goes."""
     terminal, inner = os.openpty() if size else (0, PIPE)
     if size:
         _resize_terminal(terminal, size)
@@ -54,17 +58,37 @@ def attach_program(
             os.close(inner)
         threading.Thread(target=_pass_input, args=(process, terminal), daemon=True).start()
         kinds = {terminal: DATA} if size else {process.stdout.fileno(): DATA, process.stderr.fileno(): ERRORS}
-        while kinds:
-            for descriptor in select.select(list(kinds), [], [])[0]:
-                chunk = b""
-                # A terminal ends with an error.
-                with contextlib.suppress(OSError):
-                    chunk = os.read(descriptor, CHUNK_BYTES)
-                if chunk:
-                    send_frame(kinds[descriptor], chunk)
-                else:
-                    del kinds[descriptor]
+        try:
+            _pass_output(kinds)
+        except BaseException:
+            # Compose would pass a gentler signal on, and wait for a container that may ignore it.
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            raise
     return int(process.returncode if process.returncode >= 0 else 128 - process.returncode)
+
+
+def _pass_output(kinds: dict[int, str]) -> None:
+    """Send what each descriptor has as frames of its kind, up to its end."""
+    poller = select.poll()
+    for descriptor in kinds:
+        poller.register(descriptor, select.POLLIN)
+    # This shows the end of the connection also behind input that the program does not read.
+    for descriptor in CONNECTION:
+        poller.register(descriptor, select.POLLRDHUP)
+    while kinds:
+        for descriptor, _ in poller.poll():
+            if descriptor in CONNECTION:
+                raise EOFError
+            chunk = b""
+            # A terminal ends with an error.
+            with contextlib.suppress(OSError):
+                chunk = os.read(descriptor, CHUNK_BYTES)
+            if chunk:
+                send_frame(kinds[descriptor], chunk)
+            else:
+                poller.unregister(descriptor)
+                del kinds[descriptor]
 
 
 def _resize_terminal(terminal: int, size: list[int]) -> None:
@@ -84,4 +108,3 @@ def _pass_input(process: Any, terminal: int) -> None:
                     process.stdin.close()
                 while kind == DATA and data:
                     data = data[os.write(terminal or process.stdin.fileno(), data) :]
-    stop_program(process)

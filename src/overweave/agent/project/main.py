@@ -19,7 +19,7 @@ from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
 from .image_copies import describe_image, find_image, receive_image, send_image
 from .images import build_images, pull_image
 from .inspection import inspect_project, read_history, survey_projects
-from .one_offs import find_release_image, run_service
+from .one_offs import find_release_image, list_one_offs, remove_one_offs, run_service
 from .project import HostProject, create_root, lock_records
 from .records import mark_host, read_drain, update_record
 from .releases import update_history
@@ -33,6 +33,8 @@ from .waiting import await_services
 UNLOCKED: tuple[Any, ...] = (
     attach_docker,
     run_service,
+    list_one_offs,
+    remove_one_offs,
     find_release_image,
     survey_projects,
     send_data,

@@ -1,16 +1,26 @@
-"""Runs a command in a new container of a service."""
+"""Runs a command in a new container of a service, and lists and removes such containers."""
 
 from __future__ import annotations
 
 import contextlib
 import json
+import os
+import time
+from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.releases import make_release_tag
 
 from .console import attach_program
+from .frames import Failure
 from .images import inspect_image
 from .overrides import override_services
-from .project import ENVIRONMENT, HostProject
+from .project import ENVIRONMENT, HostProject, run_program
+from .state import describe_container, get_label
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+REMOVAL_SECONDS = 30
 
 
 def find_release_image(project: HostProject, service: str, contents: list[str]) -> str | None:
@@ -39,13 +49,58 @@ def run_service(
     variables: dict[str, str],
 ) -> int:
     """Run `docker compose run` with these options, and return its exit code. An ``image`` replaces that in
-    the files. The other arguments are as in `attach_docker`."""
+    the files. The other arguments are as in `attach_docker`. If the tool goes, so does the container."""
     # Old versions of Compose take no env file here. Those that would steer Compose itself hold no secret.
     hidden = {n: v for n, v in variables.items() if n not in ENVIRONMENT and not n.startswith("COMPOSE_")}
     passed = [f"--env={name}" if name in hidden else f"--env={name}={variables[name]}" for name in variables]
-    words = ["compose", "run", "--rm", "--no-deps", *["-T"] * (not size), *options, *passed]
+    container = f"{project.name}-{service}-run-{os.urandom(6).hex()}"
+    words = [
+        "compose",
+        "run",
+        "--rm",
+        "--no-deps",
+        f"--name={container}",
+        *["-T"] * (not size),
+        *options,
+        *passed,
+    ]
     with contextlib.ExitStack() as stack:
         if image:
             lines = [f"image: {json.dumps(image)}", "pull_policy: never"]
             hidden.update(stack.enter_context(override_services(project, {service: lines})))
-        return attach_program([*words, "--", service, *command], size, project.compose_folder, hidden)
+        try:
+            return attach_program([*words, "--", service, *command], size, project.compose_folder, hidden)
+        except BaseException:
+            _remove_containers([container])
+            raise
+
+
+def list_one_offs(project: HostProject) -> Sequence[Sequence[Any]]:
+    """Return the fields of a `ServiceContainer` for each one-off container of any project."""
+    return [describe_container(project.engine, entry) for entry in _list_entries(project)]
+
+
+def remove_one_offs(project: HostProject) -> None:
+    """Stop and remove the project's one-off containers, also those of a `docker compose run` by hand."""
+
+    def list_ids() -> list[str]:
+        return [e["Id"] for e in _list_entries(project) if get_label(e, "project") == project.name]
+
+    if ids := list_ids():
+        _remove_containers(ids)
+    # Until Docker has ended a removal of its own, the volumes are in use.
+    deadline = time.monotonic() + REMOVAL_SECONDS
+    while list_ids():
+        if time.monotonic() > deadline:
+            raise Failure("the one-off containers can't be removed", "", "`overweave ps` lists them")
+        time.sleep(0.1)
+
+
+def _list_entries(project: HostProject) -> list[Any]:
+    return [e for e in project.engine.get("/containers/json?all=1") if get_label(e, "oneoff") == "True"]
+
+
+def _remove_containers(names: list[str]) -> None:
+    # Docker may be removing them by itself, or may not have created them yet, so both can fail.
+    run_program("", "docker", "stop", *names)
+    run_program("", "docker", "rm", "--force", *names)

@@ -36,6 +36,7 @@ from overweave.core.grouping import group_by_key
 from overweave.core.protocols import Activity
 from overweave.core.wording import format_count
 from overweave.projects.daily.console import run_in_container, stream_logs
+from overweave.projects.daily.one_offs import survey_one_offs
 from overweave.remote.steps import make_plan
 
 
@@ -57,17 +58,15 @@ def ps(
     """
     List a project's containers on all hosts.
 
-    Also shows stopped containers, and the placed services that have none. Without a project in the inventory
-    or the current folder, it lists all that `overweave up` has started.
+    Also shows stopped containers, those of `run`, and the placed services that have none. Without a project
+    in the inventory or the current folder, it lists all that `overweave up` has started.
 
     Example: overweave ps
     """
     with start_run(c, options, skip_unreachable=True) as run:
-        rows = [
-            row
-            for row in list_rows(find_projects(run, Selection(compose, project, env_file), service or ()))
-            if not service or row.service in service
-        ]
+        projects = find_projects(run, Selection(compose, project, env_file), service or ())
+        listed = list_rows(projects, survey_one_offs(run.session, projects))
+        rows = [row for row in listed if not service or row.service in service]
         run.show(render_rows(rows), build_json_report("ps", containers=[row._asdict() for row in rows]))
 
 
@@ -310,11 +309,12 @@ def down(
         if session.not_asked and (volumes or networks):
             raise Refused("--volumes and --networks need all hosts", hint="leave them out for now")
         names = tuple(Selection(compose, project, env_file).list_names(session.fleet))
+        one_offs = survey_one_offs(session, projects)
         plan = make_plan(
             *(
                 stage
                 for name, states in projects.items()
-                for stage in plan_down(name, states, volumes=volumes)
+                for stage in plan_down(name, states, volumes=volumes, one_offs=one_offs)
             )
         )
         for name, states in projects.items():

@@ -20,6 +20,7 @@ from overweave.cli.execution.running_projects import (
     Selection,
     choose_container,
     end_with_reader,
+    find_checkouts,
     find_projects,
     find_service_project,
     list_service_rows,
@@ -33,6 +34,7 @@ from overweave.core.grouping import group_by_key
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
+from overweave.projects.daily.checkout import warn_of_differences
 from overweave.projects.daily.console import run_one_off
 from overweave.projects.daily.control import plan_start, plan_stop
 from overweave.projects.daily.file_copies import copy_into_containers, copy_out_of_container
@@ -174,14 +176,17 @@ def run(
     Run a command in a new container of a service.
 
     The container has the running release's settings and image, runs where the service is placed, starts no
-    other service, and is removed afterwards. The command gets your terminal or your standard input, and its
-    exit code is that of the task.
+    other service, and is removed afterwards, also if you cancel. The command gets your terminal or your
+    standard input, and its exit code is that of the task.
 
     Example: overweave run web -- ./manage.py shell
     """
     with start_run(c, options, skip_unreachable=True) as task, end_with_reader():
-        name, states = find_service_project(task, Selection(compose, project, env_file), service)
+        selection = Selection(compose, project, env_file)
+        name, states = find_service_project(task, selection, service)
         one_off = prepare_one_off(task.session, name, states, service, name_host(task, on))
+        for source in find_checkouts(task, selection, name):
+            warn_of_differences(task.session, source, states[one_off.host], one_off)
         task.progress(one_off.host, f"in a new container of {service}")
         given = {"user": user or None, "workdir": workdir or None, "entrypoint": entrypoint}
         status = run_one_off(

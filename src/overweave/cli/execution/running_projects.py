@@ -12,16 +12,14 @@ from invoke.exceptions import Exit
 
 from overweave.cli.execution.fleet import find_host
 from overweave.cli.execution.projects import Selection as Selection
+from overweave.cli.execution.projects import choose_sources
 from overweave.cli.execution.runner import TaskRun
 from overweave.cli.report.projects import Row, list_rows
-from overweave.core.errors import FleetError, Refused, UsageError
+from overweave.core.compose import ComposeSource
+from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
 from overweave.core.wording import join_first_items
-from overweave.projects.survey.facts import (
-    States,
-    is_deployed,
-    require_readable,
-    survey_fleet,
-)
+from overweave.inventory.compose.read import read_project_name
+from overweave.projects.survey.facts import States, is_deployed, require_readable, survey_fleet
 
 COMMAND_HELP = {
     "on": "the host, if the service runs on several (default: the first)",
@@ -92,6 +90,14 @@ def find_service_project(run: TaskRun, selection: Selection, service: str) -> tu
     # The exit code is that of the work in the container.
     run.session.require_remaining_hosts()
     return owners[0], projects[owners[0]]
+
+
+def find_checkouts(run: TaskRun, selection: Selection, project: str) -> list[ComposeSource]:
+    """Return the files from which `up` would deploy a project; none if they can't be told."""
+    with contextlib.suppress(OverweaveError, OSError):
+        sources = choose_sources(run.session.fleet, selection)
+        return [source for source in sources if read_project_name(source) == project]
+    return []
 
 
 def name_host(run: TaskRun, on: str) -> str:

@@ -22,6 +22,7 @@ from .terminal import HangingLine, create_plain_table, summarize
 from .truncation import MAX_HOSTS_LENGTH, summarize_hosts
 
 if TYPE_CHECKING:
+    from overweave.projects.daily.one_offs import OneOffs
     from overweave.projects.planning.plan import ProjectPlan
 
 MAX_PLACEMENT_LINES, MAX_NOTE_LENGTH, MAX_SERVICE_NAMES = 6, 600, 12
@@ -31,7 +32,7 @@ STYLE_CODES = re.compile(r"\x1b\[[0-9;]*[mK]")
 class Row(NamedTuple):
     """A container, or a placed service without one. ``placed`` is False if it belongs on another host.
     ``image_content`` tells images apart on all hosts; it ``differs`` if the service's replicas have
-    several."""
+    several. A container of `run` ``is_one_off``."""
 
     project: str
     service: str
@@ -44,9 +45,10 @@ class Row(NamedTuple):
     placed: bool = True
     image_content: str = ""
     differs: bool = False
+    is_one_off: bool = False
 
 
-def list_rows(projects: Mapping[str, States]) -> list[Row]:
+def list_rows(projects: Mapping[str, States], one_offs: OneOffs | None = None) -> list[Row]:
     rows: list[Row] = []
     for name, states in projects.items():
         placement, differing = find_placement(states), find_differing_replicas(states)
@@ -73,6 +75,11 @@ def list_rows(projects: Mapping[str, States]) -> list[Row]:
             ):
                 word = "unknown" if host not in states else "down" if placement["is_down"] else "missing"
                 rows.append(Row(name, service, host, word, word))
+    rows += (
+        Row(c.project, c.service, host, c.state, c.status, c.name, c.image, c.ports, is_one_off=True)
+        for host, containers in (one_offs or {}).items()
+        for c in containers
+    )
     return sorted(rows, key=lambda row: (row.project, row.service))
 
 
@@ -84,6 +91,7 @@ def render_rows(rows: Sequence[Row]) -> RenderableType:
     for row in rows:
         service = f"{row.project}/{row.service}" if has_several else row.service
         status = row.status if row.placed else f"{row.status}, NOT PLACED HERE"
+        status += ", one-off" if row.is_one_off else ""
         is_well = re.match(r"Up |Exited \(0\)|down", row.status) and "unhealthy" not in row.status
         is_fine = is_well and row.placed and not row.differs
         image = row.image.removeprefix("sha256:")[: 12 if row.image.startswith("sha256:") else None]

@@ -4,11 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from overweave.agent.project.one_offs import remove_one_offs
 from overweave.core.errors import Refused
-from overweave.projects.steps.services import RecordPlacement, RemoveProjectVolumes, RemoveServices
+from overweave.core.frozen import frozen
+from overweave.projects.steps.services import (
+    RecordPlacement,
+    RemoveProjectVolumes,
+    RemoveServices,
+    ServiceStep,
+)
 from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
+from overweave.remote.steps.context import StepContext
+
+from .one_offs import OneOffs
+
+
+@frozen
+class RemoveOneOffs(ServiceStep):
+    def __str__(self) -> str:
+        return f"remove the one-off containers of {', '.join(self.services)}"
+
+    def run(self, context: StepContext) -> None:
+        self._call(context, remove_one_offs)
 
 
 def list_absent_hosts(states: States) -> list[str]:
@@ -17,7 +36,9 @@ def list_absent_hosts(states: States) -> list[str]:
     return sorted(placed - states.keys())
 
 
-def plan_down(name: str, states: States, *, volumes: bool) -> Iterator[Stage]:
+def plan_down(
+    name: str, states: States, *, volumes: bool, one_offs: OneOffs | None = None
+) -> Iterator[Stage]:
     """Yield the stages that remove a project's containers, in the reverse order of their start."""
     project, placement, why = RemoteProject(name), find_placement(states), f"{name} goes down"
     recorded = {host: state.record for host, state in states.items() if state.record["host"]}
@@ -42,6 +63,12 @@ def plan_down(name: str, states: States, *, volumes: bool) -> Iterator[Stage]:
                 for host in recorded
             ),
         )
+    removals = []
+    for host, listed in (one_offs or {}).items():
+        if own := [container for container in listed if container.project == name]:
+            running = tuple(container.name for container in own if container.is_running)
+            removals.append(RemoveOneOffs(host, why, project, sorted({c.service for c in own}), running))
+    yield Stage("one-off containers", tuple(removals))
     found = sorted({container.service for state in states.values() for container in state.containers})
     for service in reversed(dict.fromkeys((*placement["services"], *found))):
         containers = {host: state.list_containers(service) for host, state in states.items()}
