@@ -46,3 +46,13 @@ def pytest_collection():
     finally:
         gc.freeze()
         gc.enable()
+
+
+@pytest.fixture(scope="session")
+def shared_hosts(tmp_path_factory):
+    # Imported late: most runs need no lab.
+    from tests.lab.shared_hosts import SharedHosts
+
+    hosts = SharedHosts(tmp_path_factory)
+    yield hosts
+    hosts.remove()

@@ -153,6 +153,8 @@ class Compose:
     def _create_container(self, name, number, old=None, *, is_one_off=False):
         config = {"environment": {}, "network_mode": "", **self.services[name]}
         networks = [self.model["networks"][key]["name"] for key in config.get("networks", ())]
+        own_volumes = []
+        mounts = [*self._make_mounts(config, old, own_volumes)]
         return self.engine.create_container(
             self.project,
             name,
@@ -160,11 +162,13 @@ class Compose:
             config,
             number=number,
             is_one_off=is_one_off,
-            mounts=[*self._make_mounts(config, old)],
+            mounts=mounts,
+            own_volumes=own_volumes,
             networks=networks or [config["network_mode"]],
         )
 
-    def _make_mounts(self, config, old):
+    def _make_mounts(self, config, old, own_volumes):
+        """Yield the mounts, and add the new anonymous volumes to ``own_volumes``."""
         wanted = {mount["target"]: mount for mount in config.get("volumes", ())}
         if self.engine.declares_volume(config["image"]):
             wanted.setdefault("/data", {"type": "volume"})
@@ -178,8 +182,11 @@ class Compose:
                 made = self._make_bind_mount(mount)
             elif mount.get("source"):
                 made = self._make_named_volume(mount["source"])
+            elif target in inherited:
+                made = self.engine.create_volume(inherited[target])
             else:
-                made = self.engine.create_volume(inherited.get(target) or self.engine.make_id())
+                made = self.engine.create_volume(self.engine.make_id())
+                own_volumes.append(made["Name"])
             yield made | {"Destination": target, "RW": not mount.get("read_only")}
 
     def _make_bind_mount(self, mount):

@@ -29,15 +29,17 @@ class Script(str):
 
 
 def hash_config(config):
-    deploy = {key: value for key, value in config.get("deploy", {}).items() if key != "replicas"}
     hashed = {key: value for key, value in config.items() if key not in UNHASHED and value}
-    return hashlib.sha256(json.dumps(hashed | {"deploy": deploy}, sort_keys=True).encode()).hexdigest()
+    if "deploy" in hashed:
+        hashed["deploy"] = hashed["deploy"] | {"replicas": None}
+    return hashlib.sha256(json.dumps(hashed, sort_keys=True).encode()).hexdigest()
 
 
 @dataclass(eq=False)
 class Container:
     """``config`` is its service as `compose config` prints it, always with `environment` and
-    `network_mode`. ``starts`` counts how often it has started."""
+    `network_mode`. ``own_volumes`` are the anonymous ones that were made for it. ``starts`` counts how often
+    it has started."""
 
     id: str
     project: str
@@ -49,6 +51,7 @@ class Container:
     number: int = 1
     is_one_off: bool = False
     mounts: list[dict] = field(default_factory=list)
+    own_volumes: list[str] = field(default_factory=list)
     networks: list[str] = field(default_factory=list)
     state: str = "created"
     exit_code: int = 0

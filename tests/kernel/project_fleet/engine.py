@@ -31,6 +31,12 @@ OPTIONS = {
 }
 
 
+def complete_tag(tag):
+    first, has_folder, _ = tag.partition("/")
+    prefix = "docker.io/library/" if not has_folder else "" if {".", ":"} & {*first} else "docker.io/"
+    return prefix + (tag if ":" in tag.rpartition("/")[2] else f"{tag}:latest")
+
+
 class Engine:
     """``root`` leads into the host's file system. ``on_start`` is called with each container that starts,
     while it runs; `Container` says how one fails, or ends. ``on_command`` gets the words of each command
@@ -178,10 +184,12 @@ class Engine:
         self._loaded.discard(key)
 
     def prune(self):
-        """Do what `docker system prune -af` does. Even an image that is in use keeps only one tag."""
+        """Do what `docker system prune -af` does. Even an image that is in use keeps only the last of its
+        tags."""
         self.remove_containers([container.id for container in self.containers if not container.is_running])
         used = {container.image_id for container in self.containers}
-        self.images, self._loaded = {tag: key for key in used for tag in self._list_tags(key)[-1:]}, set()
+        tags = {key: sorted(self._list_tags(key), key=complete_tag) for key in used}
+        self.images, self._loaded = {tag: key for key in used for tag in tags[key][-1:]}, set()
 
     def create_volume(self, name, labels=None):
         path = f"{DOCKER_ROOT}/volumes/{name}/_data"
@@ -236,8 +244,6 @@ class Engine:
                 raise DockerError("the container is running")
             container.is_running = False
             self.containers = [other for other in self.containers if other is not container]
-            named = {mount["target"] for mount in container.config.get("volumes", ()) if mount.get("source")}
-            for mount in container.mounts if volumes else ():
-                is_anonymous = "Name" in mount and mount["Destination"] not in named
-                if is_anonymous and not self._is_mounted(mount["Name"]):
-                    self.remove_volume(mount["Name"])
+            for name in container.own_volumes if volumes else ():
+                if not self._is_mounted(name):
+                    self.remove_volume(name)

@@ -17,7 +17,7 @@ from tests.kernel.project_fleet.compose_files import DockerError
 from tests.kernel.project_fleet.containers import Script
 from tests.kernel.project_fleet.engine import Engine
 
-from overweave.core.command import CommandResult
+from overweave.core.command import Command, CommandResult
 from overweave.remote.agent import LOADER
 
 FOLDERS = ("/srv", "/mnt")
@@ -145,6 +145,12 @@ class Host:
     def do(self, script):
         with self._open(("sh", "-ec", script)) as process:
             assert process.wait() == 0, script
+
+    def run(self, words, *, stdin=b""):
+        """Run a program, as `LabHost.run` does."""
+        with self._open(words, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+            output, errors = map(bytes.decode, process.communicate(stdin))
+        return CommandResult(Command(words, stdin), process.returncode, output, errors)
 
     def ask(self, *queries):
         """Answer questions whose answers don't change, such as that for Compose's version."""

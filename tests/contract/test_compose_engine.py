@@ -1,0 +1,315 @@
+"""What the hosts' program for projects relies on in Docker and Compose, for the kernel tier's fake and the
+real ones."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from tests.kernel.project_fleet.hosts import Host
+from tests.lab.marks import CURRENT, CURRENT_ID
+
+from overweave.agent.project.state import get_label, get_name
+from overweave.lab.waiting import wait_for
+
+FOLDER = "/srv/pact"
+UP = "docker compose up --no-build --pull=never"
+IMAGE_SETTINGS = (
+    """ENTRYPOINT ["sh", "-c", "[ \\"$CRASH\\" != 1 ] && exec \\"$@\\"", "sh"]""",
+    'CMD ["sleep", "1d"]',
+    "WORKDIR /data",
+)
+"""With these and `HEALTH_CHECK`, real containers do what the fake's only pretend."""
+HEALTH_CHECK = "{test: '[ \"$$HEALTH\" != bad ]', interval: 100ms, retries: 1}"
+CLEAN_UP = f"""\
+for kind in container volume network; do
+  [ $kind = container ] && all=-a force=-fv || all= force=
+  docker $kind ls $all -qf label=com.docker.compose.project=pact | xargs -r docker $kind rm $force
+done
+rm -rf {FOLDER}
+"""
+
+
+class Docker:
+    """A host with the project `pact`, and the images app and app-volume. ``get`` asks its engine's API."""
+
+    def __init__(self, host, get):
+        self.host, self.get = host, get
+
+    def run(self, script, stdin=""):
+        return self.host.run(("sh", "-ec", f"mkdir -p {FOLDER}; cd {FOLDER}; {script}"), stdin=stdin.encode())
+
+    def do(self, script, stdin=""):
+        ran = self.run(script, stdin)
+        assert ran.ok, ran.output
+        return ran.stdout
+
+    def refuse(self, script):
+        ran = self.run(script)
+        assert ran.status == 1, ran.output
+        return ran.stderr
+
+    def write(self, more="", **services):
+        """Write compose.yaml. Each service has the settings in YAML's flow style that it adds to `app`."""
+        lines = (f"  {name}: {{<<: *app, {settings}}}\n" for name, settings in services.items())
+        head = "x-app: &app {image: app, stop_signal: KILL}\nvolumes: {data: }\n"
+        self.do("cat > compose.yaml", f"{head}{more}\nservices:\n{''.join(lines)}")
+
+    def list_entries(self):
+        entries = (e for e in self.get("/containers/json?all=1") if get_label(e, "project") == "pact")
+        return dict(sorted((get_name(entry).removeprefix("pact-"), entry) for entry in entries))
+
+    def list_field(self, field):
+        return {name: entry[field] for name, entry in self.list_entries().items()}
+
+    def inspect(self, name):
+        return self.get(f"/containers/pact-{name}/json")
+
+    def await_state(self, name, text):
+        wait_for(lambda: text in self.list_field("Status")[name], 30, f"{name} to be {text}")
+        return self.inspect(name)["State"]
+
+    def list_mounts(self, name):
+        mounts = self.list_entries()[name]["Mounts"]
+        return {m["Destination"]: (m["Type"], m.get("Name") or m["Source"], m["RW"]) for m in mounts}
+
+    def list_tags(self):
+        return sorted(
+            t.removesuffix(":latest") for e in self.get("/images/json") for t in e["RepoTags"] or ()
+        )
+
+
+class FakeDocker(Docker):
+    def __init__(self, host):
+        super().__init__(host, host.engine.answer)
+        self.do("docker pull app; docker pull app-volume")
+
+    def has_run_again(self, name, script):
+        before = (container := self.host.engine.find_container(f"pact-{name}")).starts
+        self.do(script)
+        return container.starts > before
+
+
+class RealDocker(Docker):
+    def __init__(self, host, image, archive):
+        super().__init__(host, self._ask_api)
+        if "app-volume" not in self.list_tags():
+            if image not in self.list_tags():
+                assert host.run(("docker", "load"), stdin=archive.read_bytes()).ok
+            commit = shlex.join(("docker", "commit", *(f"--change={line}" for line in IMAGE_SETTINGS)))
+            self.do(
+                f"id=$(docker create {image} true); {commit} $id app; "
+                f"{commit} '--change=VOLUME /data' $id app-volume; docker rm $id"
+            )
+
+    def _ask_api(self, path):
+        ran = self.host.run(("curl", "-sf", "--unix-socket", "/run/docker.sock", f"http://docker{path}"))
+        return json.loads(ran.stdout) if ran.ok else None
+
+    def has_run_again(self, name, script):
+        before = self.inspect(name)["State"]["StartedAt"]
+        self.do(script)
+        return self.inspect(name)["State"]["StartedAt"] != before
+
+
+@pytest.fixture(scope="module")
+def lab_host(shared_hosts):
+    """A host of the lab tests, in whatever state they have left it, and an image with its archive."""
+    bed = shared_hosts.provide(CURRENT)
+    yield bed.hosts[-1], bed.image, Path(bed.wanted()["images"]["archives"][bed.image])
+    bed.hosts[-1].run(("docker", "rmi", "app", "app-volume", "apz:1"))
+
+
+@pytest.fixture(
+    params=[pytest.param("fake", marks=pytest.mark.kernel), pytest.param(CURRENT_ID, marks=pytest.mark.lab)]
+)
+def docker(request):
+    if request.param == "fake":
+        with closing(Host("a")) as host:
+            yield FakeDocker(host)
+    else:
+        yield (real := RealDocker(*request.getfixturevalue("lab_host")))
+        real.do(CLEAN_UP)
+
+
+def test_scaling_adds_successors_beside_outdated_containers(docker):
+    docker.write(web="deploy: {replicas: 2}")
+    docker.do(f"{UP} --detach web")
+    old = docker.list_field("Id")
+    docker.write(web="deploy: {replicas: 2}, environment: [V=2]")
+    docker.do(f"{UP} --no-start --no-recreate --scale=web=3 -- web")
+    assert docker.list_field("State") == {"web-1": "running", "web-2": "running", "web-3": "created"}
+    one, two, three = (get_label(entry, "config-hash") for entry in docker.list_entries().values())
+    assert one == two != three
+    assert docker.list_field("Created")["web-2"] <= docker.list_field("Created")["web-3"]
+    docker.do(f"{UP} --detach --no-recreate --scale=web=3 -- web")
+    assert old.items() < docker.list_field("Id").items()
+    assert "running" in docker.refuse("docker rm pact-web-1")
+
+    docker.do(f"docker rm --force pact-web-1 pact-web-2; {UP} --detach --no-recreate web")
+    assert docker.list_field("State") == {"web-3": "running", "web-4": "running"}
+    new = docker.list_field("Id")
+    docker.write(web="deploy: {replicas: 1}, environment: [V=2]")
+    docker.do(f"{UP} --detach web")
+    assert docker.list_field("Id") in [{name: key} for name, key in new.items()]
+
+
+def test_container_is_recreated_for_new_settings_a_new_image_or_by_force(docker):
+    def is_recreated(script):
+        before = docker.list_field("Id")["db-1"]
+        docker.do(script)
+        return docker.list_field("Id")["db-1"] != before
+
+    docker.write(db="image: own")
+    assert "No such image" in docker.refuse(f"{UP} --detach db")
+    docker.do(f"docker tag app own; {UP} --detach db")
+    assert not is_recreated(f"docker stop pact-db-1; {UP} --detach db")
+    assert docker.list_field("State") == {"db-1": "running"}
+    docker.do("docker tag app-volume own")
+    assert docker.list_field("Image") == docker.list_field("ImageID")
+    assert is_recreated(f"{UP} --detach db")
+    anonymous = docker.list_mounts("db-1")["/data"]
+    assert is_recreated(f"{UP} --detach --force-recreate db")
+    docker.write(db="image: own, environment: {V: 2}")
+    assert is_recreated(f"{UP} --detach db")
+    assert docker.list_mounts("db-1") == {"/data": anonymous}
+    docker.do(f"docker rm --force --volumes pact-db-1; {UP} --detach db")
+    second = docker.list_mounts("db-1")["/data"]
+    docker.do("docker rm --force --volumes pact-db-1; docker rmi own")
+    # A volume goes only with the container for which it was made.
+    assert docker.get(f"/volumes/{second[1]}") is None
+    docker.do(f"docker volume rm {anonymous[1]}")
+
+
+def test_state_tells_health_crashes_jobs_and_stops_apart(docker):
+    docker.write(
+        plain="",
+        well=f"healthcheck: {HEALTH_CHECK}",
+        ill=f"healthcheck: {HEALTH_CHECK}, environment: [HEALTH=bad]",
+        crash="environment: [CRASH=1]",
+        job='command: "true"',
+        flop='command: "false"',
+    )
+    docker.do(f"{UP} --detach")
+    assert docker.await_state("well-1", "(healthy)")["Health"]["Status"] == "healthy"
+    assert docker.await_state("ill-1", "(unhealthy)")["Health"]["Status"] == "unhealthy"
+    assert "Health" not in docker.await_state("plain-1", "Up")
+    docker.do("docker compose stop -- plain")
+    for name, code in {"crash-1": 1, "job-1": 0, "flop-1": 1, "plain-1": 137}.items():
+        state = docker.await_state(name, f"Exited ({code})")
+        assert (state["Status"], state["ExitCode"]) == ("exited", code)
+    engine_file = f"$(dirname {docker.inspect('job-1')['HostnamePath']})/config.v2.json"
+    assert json.loads(docker.do(f"cat {engine_file}"))["HasBeenManuallyStopped"] is False
+    docker.do("docker start pact-plain-1")
+    assert docker.list_field("State")["plain-1"] == "running"
+
+
+def test_dependencies_start_too_unless_that_is_turned_off(docker):
+    web = "depends_on: {job: {condition: service_completed_successfully}}"
+    docker.write(job='command: "true"', web=web)
+    docker.do(f"{UP} --no-deps --detach web")
+    assert docker.list_field("State") == {"web-1": "running"}
+    assert "missing dependency" in docker.refuse("docker stop pact-web-1; docker compose start web")
+    docker.do(f"{UP} --detach web")
+    assert docker.list_field("State") == {"job-1": "exited", "web-1": "running"}
+    assert docker.has_run_again("job-1", "docker stop pact-web-1; docker compose start -- web")
+    assert not docker.has_run_again("job-1", "docker compose restart --no-deps -- web")
+    assert docker.has_run_again("web-1", "cd /; docker compose -p pact restart --no-deps -- web")
+
+    docker.write(job='command: "false"', web=web)
+    failed = docker.refuse(f"docker stop pact-web-1; {UP} --no-deps --detach job web")
+    assert ("didn't complete successfully" in failed, docker.list_field("State")["web-1"]) == (True, "exited")
+
+
+SETTINGS = """\
+environment: {A: "${A}", B: "${B:-default}", C: "$$C", D: }, env_file: more.env, ports: ["8089:80"],
+volumes: ["data:/data", "./conf:/conf:ro", /anonymous, {type: bind, source: ./conf, target: /long}],
+command: sleep 1d, depends_on: [db], secrets: [key]""".replace("\n", " ")
+
+
+def test_resolved_definition_can_be_fed_back_from_another_folder(docker):
+    docker.write("secrets: {key: {file: ./key}}", web=SETTINGS, db="")
+    docker.do("mkdir conf; touch key; echo E=e > more.env; cat > .env", 'A="two\\nlines \\$A"\nD=d\n')
+    model = json.loads(docker.do("docker compose config --format=json"))
+    web = model["services"]["web"]
+    assert web["environment"] == {"A": "two\nlines $$A", "B": "default", "C": "$$C", "D": "d", "E": "e"}
+    assert [(m["type"], m.get("source"), m["target"], m.get("read_only")) for m in web["volumes"]] == [
+        ("volume", "data", "/data", None),
+        ("bind", f"{FOLDER}/conf", "/conf", True),
+        ("volume", None, "/anonymous", None),
+        ("bind", f"{FOLDER}/conf", "/long", None),
+    ]
+    assert (web["command"], web["networks"], web["depends_on"], web["ports"]) == (
+        ["sleep", "1d"],
+        {"default": None},
+        {"db": {"condition": "service_started", "required": True}},
+        [{"mode": "ingress", "target": 80, "published": "8089", "protocol": "tcp"}],
+    )
+    assert (model["volumes"], model["networks"]["default"]["name"]) == (
+        {"data": {"name": "pact_data"}},
+        "pact_default",
+    )
+    docker.do(f"{UP} --detach")
+    mounts, before = docker.list_mounts("web-1"), docker.list_field("Id")
+    assert [mounts[target] for target in ("/data", "/conf", "/long", "/run/secrets/key")] == [
+        ("volume", "pact_data", True),
+        ("bind", f"{FOLDER}/conf", False),
+        ("bind", f"{FOLDER}/conf", True),
+        ("bind", f"{FOLDER}/key", False),
+    ]
+
+    docker.write("secrets: {key: {file: ../key}}", web="environment: [NEW=1]", db="")
+    held = f"services:\n  web: !override {json.dumps(web)}\n"
+    docker.do("mkdir other; mv compose.yaml other; cat > other/held.yaml", held)
+    docker.do("cat > other/.env", "COMPOSE_PROJECT_NAME=pact\nCOMPOSE_FILE=compose.yaml:held.yaml\n")
+    docker.do(f"cd other; {UP} --detach")
+    assert docker.list_field("Id") == before
+
+
+def test_further_file_in_the_environment_cuts_a_service_off(docker):
+    docker.write(db='ports: ["8089:80"], networks: [default], depends_on: [job]', job='command: "true"')
+    docker.do("echo COMPOSE_FILE=compose.yaml > .env")
+    files = "COMPOSE_FILE=compose.yaml:more.yaml"
+    for services, refusal in (
+        ("db: {network_mode: none}", "mutually exclusive"),
+        ("job: !reset null", "depends on undefined service"),
+    ):
+        assert refusal in docker.refuse(f"echo 'services: {{{services} }}' > more.yaml; {files} {UP} -d db")
+    alone = "{network_mode: none, networks: !reset null, ports: !reset [], depends_on: !reset null }"
+    docker.do("cat > more.yaml", f"services:\n  db: {alone}\n  job: !reset null\n")
+    assert docker.do(f"{files} docker compose config --services") == "db\n"
+    docker.do(f"{files} {UP} --detach db")
+    assert docker.list_field("Ports") == {"db-1": []}
+    assert docker.inspect("db-1")["HostConfig"]["NetworkMode"] == "none"
+    docker.do(f"{UP} --no-deps --detach db")
+    assert list(docker.inspect("db-1")["NetworkSettings"]["Networks"]) == ["pact_default"]
+    assert {port["PublicPort"] for port in docker.list_field("Ports")["db-1"]} == {8089}
+    assert "already allocated" in docker.refuse(f"{UP} --no-deps --detach --no-recreate --scale=db=2 db")
+
+
+def test_commands_get_their_words_and_input_and_write_to_the_volume(docker):
+    docker.write(db="volumes: ['data:/data'], environment: [A=a]")
+    docker.do(f"{UP} --detach")
+    script = shlex.join(("sh", "-c", 'cat > row\nprintf "%s|" "$A" "$@"; exit 3', "sh", "a\tb", "", "c\nd"))
+    ran = docker.run(f"docker exec -i pact-db-1 {script}", "first\n")
+    assert (ran.status, ran.stdout) == (3, "a|a\tb||c\nd|")
+    ran = docker.run(
+        "B=b docker compose run --env=B --rm --no-deps -T -- db sh -c 'cat row -; exit ${#B}'", "x"
+    )
+    assert (ran.status, ran.stdout, list(docker.list_entries())) == (1, "first\nx", ["db-1"])
+    assert docker.do(f"cat {docker.get('/volumes/pact_data')['Mountpoint']}/row") == "first\n"
+    assert "is not running" in docker.refuse("docker stop pact-db-1; docker exec -i pact-db-1 true")
+    assert "in use" in docker.refuse("docker volume rm pact_data")
+
+
+def test_prune_removes_stopped_containers_and_their_images_and_leaves_one_tag(docker):
+    docker.write(web="", job="image: app-volume, command: 'true', volumes: ['data:/data']")
+    docker.do(f"{UP} --detach")
+    docker.await_state("job-1", "Exited")
+    assert "conflict" in docker.refuse("docker rmi app-volume")
+    docker.do("for tag in apx:1 apz:1 apy:1; do docker tag app $tag; done; docker system prune -af")
+    assert (list(docker.list_entries()), bool(docker.get("/volumes/pact_data"))) == (["web-1"], True)
+    assert [tag for tag in docker.list_tags() if tag.startswith("ap")] == ["apz:1"]
