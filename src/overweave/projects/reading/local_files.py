@@ -160,6 +160,11 @@ class FileScanner:
         )
         return _drop_unshipped(tree) | {os.path.normpath(name): self.scan_file(top / name) for name in own}
 
+    def read_files(self, paths: Iterable[Path | str], folder: Path) -> Tree:
+        """Return the local ones of these files, hashed, by their path relative to a folder."""
+        local = (path for path in paths if isinstance(path, Path))
+        return self.hash_tree({relate_path(path, folder): self.scan_file(path) for path in local})
+
     def hash_tree(self, tree: Tree) -> Tree:
         """Return a tree in which each file has the digest of its content."""
         return {
@@ -213,6 +218,11 @@ class FileScanner:
             attributes = self._saved.attributes.get(Path(path), (0o755, 0, 0))
         self._files[path] = LocalFile(path, signature, *attributes)
         return self._files[path]
+
+
+def relate_path(path: Path | str, folder: Path) -> str:
+    """Return a local path relative to the project's folder. A text is a host's own path, and stays."""
+    return os.path.relpath(path, folder) if isinstance(path, Path) else path
 
 
 def list_signatures(files: Tree) -> dict[str, tuple[str, bool]]:

@@ -1,0 +1,149 @@
+"""Reads what a project's services mount: the files that are shipped, and the places that may have data."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from overweave.agent.model.data_keys import (
+    make_path_key,
+    make_volume_key,
+)
+from overweave.agent.model.shipping import (
+    ABSENT,
+    DATABASE,
+    READ_ONLY,
+    WRITABLE,
+)
+from overweave.core.grouping import group_by_key
+from overweave.inventory.compose.normalize import is_true
+from overweave.inventory.compose.storage import (
+    find_device,
+    find_outermost,
+    find_storage,
+    get_volume_name,
+    is_config_file,
+)
+from overweave.remote.facts.docker.engine import DATA_FOLDERS
+
+from .local_files import (
+    FileScanner,
+    LocalDatabase,
+    Tree,
+    relate_path,
+)
+from .model import RENAMED, Mount, Storage
+
+
+def list_mounts(model: Mapping[str, Any]) -> list[tuple[str, dict[str, Any]]]:
+    """Return each mount of the active services, with the name of its service."""
+    return [
+        (str(name), mount)
+        for name, body in model["services"].items()
+        for mount in (body.get("volumes") or {}).values()
+    ]
+
+
+def resolve_inner_links(model: Mapping[str, Any], folder: Path) -> None:
+    """Let a mount that leads through a link in another mounted folder name the real path, since that
+    folder arrives with the link."""
+    mounts = [mount for _, mount in list_mounts(model) if isinstance(mount["source"], Path)]
+    tops = {mount["source"] for mount in mounts}
+    for mount in mounts:
+        parts = (mount["source"], *mount["source"].parents)
+        if any(part.is_symlink() and not tops.isdisjoint(part.parents) for part in parts):
+            real = os.path.relpath(os.path.realpath(mount["source"]), os.path.realpath(folder))
+            mount.update(source=Path(os.path.normpath(folder / real)), is_resolved=True)
+
+
+class MountReader:
+    """Scans the mounted paths when it is made. ``notes`` tell of those that are not shipped."""
+
+    def __init__(self, model: Mapping[str, Any], folder: Path, scanner: FileScanner) -> None:
+        self._model, self._folder, self._scanner = model, folder, scanner
+        self.notes: list[str] = []
+        self._trees = self._scan_mounted_paths()
+
+    def hash_files(self) -> None:
+        """Give the files their signatures. Call it after all scans, which refuse too large a project."""
+        self._trees = {
+            path: (scope, self._scanner.hash_tree(tree)) for path, (scope, tree) in self._trees.items()
+        }
+
+    def is_shipped(self, path: Path | str) -> bool:
+        return isinstance(path, Path) and bool(self._trees[path][1])
+
+    def read_mount(self, mount: dict[str, Any]) -> Mount:
+        source, kind = mount["source"], mount.get("type")
+        if isinstance(device := find_device(self._model, mount), Path):
+            return Mount(mount, self._make_path_key(device), *self._trees[device])
+        if kind == "bind":
+            written = {key: value for key, value in mount.items() if key != "is_resolved"}
+            scope, tree = self._trees.get(source, ("", {}))
+            return Mount(written, self._make_path_key(source), scope, tree, "is_resolved" in mount)
+        return Mount(
+            mount,
+            make_volume_key(get_volume_name(self._model, source)) if kind == "volume" and source else "",
+            "",
+            {},
+        )
+
+    def find_storage(self) -> dict[str, Storage]:
+        """Return the volumes and the outermost folders in which a host may have data."""
+        uses = [
+            (*found, name, "" if is_true(mount["read_only"]) else str(mount.get("target")))
+            for name, mount in list_mounts(self._model)
+            if (found := find_storage(self._model, mount))
+            and (found[0] == "volume" or isinstance(found[1], Path) or not is_true(mount["read_only"]))
+        ]
+        paths = {str(source): source for kind, source, _, _ in uses if kind == "path"}
+        users = group_by_key(
+            (
+                self._make_path_key(paths[find_outermost(str(source), paths)])
+                if kind == "path"
+                else make_volume_key(str(source)),
+                (name, "" if is_config_file(source) else target),
+            )
+            for kind, source, name, target in uses
+        )
+        return {
+            key: Storage(
+                tuple(sorted({name for name, _ in found})), tuple(sorted(use for use in found if use[1]))
+            )
+            for key, found in users.items()
+        }
+
+    def _scan_mounted_paths(self) -> dict[Path, tuple[str, Tree]]:
+        """Return the scope and the files of each relative path that is mounted."""
+        sources = ((find_device(self._model, m) or m["source"], m) for _, m in list_mounts(self._model))
+        mounts = group_by_key((path, mount) for path, mount in sources if isinstance(path, Path))
+        trees: dict[Path, tuple[str, Tree]] = {}
+        # Inner paths come first, so that an outer one skips what they skip.
+        for path in sorted(mounts, reverse=True):
+            targets = [str(mount.get("target")) for mount in mounts[path] if not is_true(mount["read_only"])]
+            is_database = path.is_dir() and any(target.startswith(DATA_FOLDERS) for target in targets)
+            trees[path] = ABSENT, {}
+            try:
+                if path.exists():
+                    trees[path] = (
+                        DATABASE if is_database else WRITABLE if targets else READ_ONLY,
+                        self._scanner.scan_tree(path, is_writable=bool(targets)),
+                    )
+                elif path.suffix or not targets:
+                    self.notes.append(
+                        f"{path} is mounted and missing: a host that lacks it makes an empty folder"
+                    )
+            except (LocalDatabase, PermissionError) as e:
+                if isinstance(e, PermissionError) and not (
+                    is_database or (targets and e.filename == str(path))
+                ):
+                    raise
+                self._scanner.skipped.add(path)
+                self.notes.append(f"{path} is not copied: it has the data of a container on this machine")
+        return trees
+
+    def _make_path_key(self, source: Path | str) -> str:
+        path = relate_path(source, self._folder)
+        return make_path_key(RENAMED.get(path, path))
