@@ -7,12 +7,8 @@ from collections.abc import Iterator
 from overweave.agent.project.one_offs import remove_one_offs
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.projects.steps.services import (
-    RecordPlacement,
-    RemoveProjectVolumes,
-    RemoveServices,
-    ServiceStep,
-)
+from overweave.projects.steps.records import RecordPlacement
+from overweave.projects.steps.services import RemoveProjectVolumes, RemoveServices, ServiceStep
 from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage

@@ -25,7 +25,7 @@ from overweave.agent.project.frames import ANSWER, NEED
 from overweave.agent.project.records import update_record
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
-from overweave.projects.steps.services import ProjectStep, explain_failure
+from overweave.projects.steps.base import ProjectStep, explain_failure
 from overweave.projects.survey.facts import survey_host
 from overweave.remote.steps.context import StepContext
 

@@ -6,7 +6,8 @@ import time
 
 from overweave.agent.project.services import remove_secrets
 from overweave.core.frozen import frozen
-from overweave.projects.steps.services import ProjectStep, RecordPlacement
+from overweave.projects.steps.base import ProjectStep
+from overweave.projects.steps.records import RecordPlacement
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, make_plan

@@ -19,7 +19,7 @@ from overweave.projects.planning.placement import Wishes
 from overweave.projects.releases.history import Target, find_history
 from overweave.projects.releases.rollback import iter_return_plans, survey_project
 from overweave.projects.releases.stages import plan_first_release
-from overweave.projects.steps.services import ProjectStep
+from overweave.projects.steps.base import ProjectStep
 from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Plan, Stage, make_plan

@@ -13,7 +13,7 @@ from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.projects.planning.shipment import Shipment
 from overweave.projects.reading.model import Build
-from overweave.projects.steps.services import ProjectStep, explain_failure
+from overweave.projects.steps.base import ProjectStep, explain_failure
 from overweave.remote.steps.base import no_undo
 from overweave.remote.steps.context import StepContext
 from overweave.remote.steps.engine import ProvideImage

@@ -22,14 +22,8 @@ from overweave.projects.hosts.skipping import describe_abandonment, find_kept_ho
 from overweave.projects.images.plan import ImagePlan, ImagePlanner
 from overweave.projects.reading.model import Build, Bundle
 from overweave.projects.releases.stages import plan_release_stages
-from overweave.projects.steps.services import (
-    CopyFiles,
-    DeleteUnusedFiles,
-    RemoveServices,
-    SettleUpdates,
-    StopServices,
-    VerifyProject,
-)
+from overweave.projects.steps.files import CopyFiles, DeleteUnusedFiles, VerifyProject
+from overweave.projects.steps.services import RemoveServices, SettleUpdates, StopServices
 from overweave.projects.survey.compose_program import FIRST_WITH_STABLE_HASH, HostCompose
 from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.steps import Plan, Stage, Step, abbreviate_names, make_plan

@@ -20,7 +20,7 @@ from overweave.projects.data.plan import DataPlan
 from overweave.projects.data.steps import LeaveData, RememberData
 from overweave.projects.hosts.skipping import find_abandoned_hosts, find_hosts_behind
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
-from overweave.projects.steps.services import RecordPlacement
+from overweave.projects.steps.records import RecordPlacement
 from overweave.projects.survey.facts import HostState, States, find_placement
 from overweave.remote.steps import Stage
 

@@ -13,7 +13,7 @@ from overweave.agent.project.releases import update_history
 from overweave.agent.project.snapshots import save_snapshot
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.projects.steps.services import ProjectStep
+from overweave.projects.steps.base import ProjectStep
 from overweave.remote.steps.context import StepContext
 
 from .history import Author, Target, add_release

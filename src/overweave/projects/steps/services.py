@@ -1,130 +1,24 @@
-"""The steps of `up` and `down`."""
+"""The steps that start, await, stop and remove services."""
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import field
-from typing import Concatenate, ParamSpec, TypeVar
 
 from overweave.agent.model.needs import Inputs
-from overweave.agent.model.placement import Deployment, RecordFields, Started
-from overweave.agent.model.shipping import (
-    FileRow,
-)
-from overweave.agent.project.files import copy_files, delete_unused_files
-from overweave.agent.project.project import HostProject
-from overweave.agent.project.records import update_record
+from overweave.agent.model.placement import Deployment, Started
 from overweave.agent.project.replacement import RolloutOrder, settle_updates
-from overweave.agent.project.scratch import verify_files
 from overweave.agent.project.services import remove_services, remove_volumes, start_services, stop_services
 from overweave.agent.project.waiting import Expectation, await_services
-from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.projects.data.copies import describe_data
-from overweave.projects.planning.shipment import Shipment
 from overweave.projects.survey.facts import HostState, survey_host
-from overweave.projects.survey.remote import RemoteProject
-from overweave.remote.steps.base import HostStep, abbreviate_names, no_undo
+from overweave.remote.steps.base import abbreviate_names
 from overweave.remote.steps.context import StepContext
 
-P = ParamSpec("P")
-Answer = TypeVar("Answer")
+from .base import ProjectStep, explain_failure
 
 RETRY_HINT = "nothing after it was touched. Correct the cause, and run the same command again"
-
-
-@frozen
-class ProjectStep(HostStep):
-    project: RemoteProject
-
-    undo = no_undo("the same command goes on from what it finds")
-
-    def _call(
-        self,
-        context: StepContext,
-        request: Callable[Concatenate[HostProject, P], Answer],
-        /,
-        *values: P.args,
-        **keywords: P.kwargs,
-    ) -> Answer:
-        return self.project.call(context, self.host, request, *values, **keywords)
-
-    def _ship(
-        self,
-        context: StepContext,
-        request: Callable[Concatenate[HostProject, Mapping[str, FileRow], dict[str, str], P], None],
-        shipment: Shipment,
-        /,
-        *values: P.args,
-        **keywords: P.kwargs,
-    ) -> None:
-        """Run a request that takes a shipment's files and scopes, and send the contents that it asks for."""
-        files, scopes = shipment.wanted_files, shipment.scopes
-        with self.project.open(context, self.host, request, files, scopes, *values, **keywords) as opened:
-            opened.send_files(shipment.files)
-
-
-@contextlib.contextmanager
-def explain_failure(hint: str) -> Iterator[None]:
-    try:
-        yield
-    except OverweaveError as e:
-        e.hint = hint if e.hint == CommandFailed.usual_hint else e.hint
-        raise
-
-
-@frozen
-class VerifyProject(ProjectStep):
-    services: Sequence[str]
-    shipment: Shipment = field(repr=False)
-
-    def __str__(self) -> str:
-        return f"let Compose check the files of {self.project.name}"
-
-    def run(self, context: StepContext) -> None:
-        scratch = self.shipment.move_to_scratch()
-        self._ship(context, verify_files, scratch, folder=scratch.folder, services=self.services)
-
-
-@frozen
-class RecordPlacement(ProjectStep):
-    fields: RecordFields = field(repr=False)
-
-    def __str__(self) -> str:
-        return f"record the {'placement' if 'placement' in self.fields else 'data'} of {self.project.name}"
-
-    def run(self, context: StepContext) -> None:
-        self._call(context, update_record, fields=self.fields)
-
-
-@frozen
-class CopyFiles(ProjectStep):
-    """Update the files in these ``scopes`` of a shipment."""
-
-    what: str
-    scopes: Sequence[str]
-    shipment: Shipment = field(repr=False)
-
-    def __str__(self) -> str:
-        return f"copy {self.what}"
-
-    def run(self, context: StepContext) -> None:
-        shipment = self.shipment
-        self._ship(
-            context, copy_files, shipment, only=self.scopes, users=shipment.users, named=shipment.named
-        )
-
-
-@frozen
-class DeleteUnusedFiles(ProjectStep):
-    needed: Sequence[str]
-
-    def __str__(self) -> str:
-        return f"delete the unused files of {self.project.name}"
-
-    def run(self, context: StepContext) -> None:
-        self._call(context, delete_unused_files, needed=self.needed)
 
 
 @frozen
