@@ -75,7 +75,9 @@ def check_run_beside_another_project(notes):
     staging.up(*staging.place(app=2)).ok()
     assert notes.on(2, "docker run --rm notes-app cat /version") == "staging\n"
     assert run_job(notes, "cat", "/version").ok().out == "good\n"
-    notes.on(2, "docker system prune --all --force")
+    # The base loses its name, too, and the lab has no registry.
+    base = notes.bed.image
+    notes.on(2, f"id=$(docker images -q {base}); docker system prune --all --force; docker tag $id {base}")
     type_remedy(notes, run_job(notes, "true"), "up")
     ran = run_job(notes, "cat", "/version").ok()
     assert (ran.out, "warning" in ran.err) == ("good\n", False), ran
