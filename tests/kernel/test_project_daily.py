@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 from tests.kernel.project_fleet import tool
-from tests.kernel.project_fleet.history import write_project
+from tests.kernel.project_fleet.checkout import write_project
 from tests.kernel.test_project_data import Shop
 
 from overweave.cli.report.projects import list_rows
@@ -44,8 +44,7 @@ def deploy_worker(shop, **job):
 
 
 def roll_back(shop):
-    for planned in tool.iter_rollback_plans(shop.hosts):
-        tool.run_steps(shop.hosts, planned.plan.steps)
+    shop.type("rollback")
 
 
 def survey(shop, notes):

@@ -1,12 +1,14 @@
 """`up` and a project's data, with the real planner and the hosts' real program on temporary folders."""
 
 import os
+import shlex
 
 import pytest
 from tests.kernel.project_fleet import tool
-from tests.kernel.project_fleet.history import write_project
+from tests.kernel.project_fleet.checkout import write_project
 
 from overweave.agent.project.frames import DATA
+from overweave.core.compose import ComposeSource
 from overweave.core.errors import Interrupted, OverweaveError
 from overweave.projects.data.listing import plan_pruning
 from overweave.projects.survey.facts import find_placement, survey_fleet
@@ -51,15 +53,21 @@ class Shop:
     def up(self, command="", hosts=None, **more):
         tool.run_steps(hosts or self.hosts, self.plan(command, hosts, **more).plan.steps)
 
+    def type(self, command, hosts=None, away=(), separate=(), **more):
+        """Run a whole change, with its undo."""
+        source = ComposeSource(self.folder, separate_data=separate)
+        session = tool.open_session(hosts or self.hosts, away)
+        return tool.run_command(session, source, shlex.split(command), **more)
+
     def interrupt(self, command, at, messages=0):
         steps = self.plan(command).plan.steps
         index = next(index for index, step in enumerate(steps) if str(step).startswith(at))
         with pytest.raises(Interrupted):
             tool.run_steps(self.hosts, steps, (index, messages))
 
-    def refuse(self, command="", hosts=None):
+    def refuse(self, command="", hosts=None, **more):
         with pytest.raises(OverweaveError) as raised:
-            self.plan(command, hosts)
+            self.plan(command, hosts, **more)
         assert raised.value.exit_code == 4
         return str(raised.value)
 
@@ -140,7 +148,7 @@ def test_way_back_is_open_until_the_service_has_run_and_a_finished_copy_is_not_r
 
 def test_leave_data_covers_only_the_placed_service_and_no_restored_backup(shop):
     shop.start().up("--place=db=b --move-data")
-    assert "would stay behind on b" in shop.refuse("--place=web=b --leave-data --inventory-place=db=c")
+    assert "would stay behind on b" in shop.refuse("--place=web=b --leave-data", place=(("db", ("c",)),))
     shop.c.do("touch /srv/docker/volumes/shop_data/_data/backup")
     others = [shop.a, shop.c]
     assert "somebody has changed or restored" in shop.refuse("--place=db=c --leave-data", others)
@@ -332,4 +340,6 @@ def test_rollback_of_a_renamed_service_starts_no_second_writer(shop):
     write_project(shop.start().folder, "pg")
     shop.up("--use-data=pg")
     with pytest.raises(OverweaveError, match="db would write to the volume shop_data on c beside pg"):
-        list(tool.iter_rollback_plans(shop.hosts))
+        shop.type("rollback")
+    shop.type("rollback --use-data db")
+    assert [c.service for c in shop.c.engine.containers] == ["db"]

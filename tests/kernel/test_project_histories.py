@@ -1,4 +1,4 @@
-"""A stateful property test of `up`, `down` and `data`. OVERWEAVE_EXAMPLES sets the number of its seeds."""
+"""A stateful property test of all changes, `down` and `data`. OVERWEAVE_EXAMPLES counts its seeds."""
 
 import os
 import subprocess
@@ -13,15 +13,16 @@ SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "20"))
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_no_history_loses_a_byte_or_starts_a_service_without_its_data(project_hosts, seed):
+def test_no_history_breaks_a_promise(project_hosts, seed):
     history = run_history(project_hosts, seed, 30)
-    assert not history.broken, "\n".join(history.log)
+    assert not history.broken, "\n".join([*history.log, *history.broken])
 
 
 @pytest.mark.long
-def test_histories_find_the_three_losses_of_the_release(tmp_path, monkeypatch):
+def test_histories_find_the_second_writer_the_bad_release_and_the_dead_end_of_3113de0b(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", os.defpath)
-    environment = extract_release("91e414cd", tmp_path)["environment"]
-    command = (sys.executable, "-m", "tests.kernel.project_fleet.history", "60")
+    environment = extract_release("3113de0b", tmp_path)["environment"]
+    command = (sys.executable, "-m", "tests.kernel.project_fleet.history", "25")
     found = subprocess.check_output(command, env=environment, text=True)
-    assert [kind for kind in ("restored", "adopted", "upload") if f"lost {kind}" not in found] == []
+    faults = ("started db twice", "which was rolled back", "can't be typed: rollback lacks an option")
+    assert [fault for fault in faults if fault not in found] == []

@@ -3,8 +3,8 @@
 import contextlib
 
 import pytest
+from tests.kernel.project_fleet.checkout import write_project
 from tests.kernel.project_fleet.compose_files import DockerError
-from tests.kernel.project_fleet.history import write_project
 from tests.kernel.test_project_data import Shop
 
 from overweave.core.errors import Interrupted, OverweaveError

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from .commands.doctor import doctor, repair
     from .commands.drain import drain
     from .commands.engines import one_by_one, outcome, restart_engines, show, upgrade_engines
+    from .commands.fail_over import catch_up, require_lost_service, restore_elsewhere
     from .commands.flows import flows
     from .commands.hosts import add_host, remove_host, replace_host
     from .commands.migrate import leave_store, migrate
@@ -62,13 +63,9 @@ if TYPE_CHECKING:
     from .commands.trace import trace
     from .commands.tunnel import leave_tunnel, rotate_tunnel_keys
     from .commands.up import up
-    from .execution.host_work import (
-        feed_service,
-        is_host_up,
-        reboot_host,
-        require_backup,
-        require_lost_service,
-    )
+    from .execution.changes import INSTRUCTION_HELP, INSTRUCTIONS, Instructions
+    from .execution.host_work import feed_service, is_host_up, reboot_host, require_backup
+    from .execution.projects import PROJECT_HELP, Selection
     from .execution.runner import find_backend
     from .execution.session import Progress, confirm, session
 
@@ -78,13 +75,10 @@ _HELPERS = {
     "engines": ("one_by_one", "outcome", "restart_engines", "show", "upgrade_engines"),
     "migrate": ("leave_store",),
     "overlay": ("change_network",),
-    "execution.host_work": (
-        "feed_service",
-        "is_host_up",
-        "reboot_host",
-        "require_backup",
-        "require_lost_service",
-    ),
+    "fail_over": ("catch_up", "require_lost_service", "restore_elsewhere"),
+    "execution.changes": ("INSTRUCTION_HELP", "INSTRUCTIONS", "Instructions"),
+    "execution.host_work": ("feed_service", "is_host_up", "reboot_host", "require_backup"),
+    "execution.projects": ("PROJECT_HELP", "Selection"),
     "execution.runner": ("find_backend",),
     "execution.session": ("Progress", "confirm", "session"),
     "status": ("wait_for_engines",),

@@ -50,3 +50,7 @@ def may_begin_an_id(name: str) -> bool:
     """Return whether a network's name is at risk of matching the beginning of some network's ID, which Docker
     tries if it knows no such name. IDs are hexadecimal, or of base 36 in a swarm."""
     return re.fullmatch(r"[a-z0-9]{1,6}", name) is not None
+
+
+ALL_SERVICES = "*"
+"""Stands for each service in --move-data."""

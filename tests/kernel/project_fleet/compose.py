@@ -12,7 +12,7 @@ from tests.kernel.project_fleet.options import parse_options
 VERSION = "2.40.3"
 OPTIONS = {
     "version": "--short",
-    "config": "--format= --services",
+    "config": "--format= --services --no-consistency",
     "up": "--detach|-d --no-start --no-build --pull= --no-deps --no-recreate --force-recreate --scale=",
     "start": "",
     "restart": "--no-deps",
@@ -55,7 +55,7 @@ class Compose:
     def config(self):
         if "services" in self.options:
             return "".join(f"{name}\n" for name in self.services)
-        if self.options != {"format": ["json"]}:
+        if self.options.get("format") != ["json"]:
             raise NotImplementedError(self.options)
         return json.dumps(map_texts(self.model, lambda text: text.replace("$", "$$")))
 

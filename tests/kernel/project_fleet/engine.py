@@ -26,6 +26,7 @@ OPTIONS = {
     "pull": "--platform=",
     "rm": "--force|-f --volumes|-v",
     "rmi": "--no-prune",
+    "stop": "--timeout=|-t=",
     "system prune": "--all|-a --force|-f",
     "volume create": "--label=",
 }

@@ -1,164 +1,85 @@
-"""Random histories of a project, and the two promises that must hold after each of their events.
+"""Random histories of two projects. promises.py has what must hold throughout, and each event here says what
+must hold after it.
 
-1. What `up` did not write, and each upload, still exists on its host, unless a command has named it.
-2. A service with data starts with all of it, and only once, unless a command has said otherwise.
-
-As a program, it prints the kinds of loss that some seeds find.
+As a program, it prints the broken promises that some seeds find.
 """
 
 from __future__ import annotations
 
 import contextlib
-import itertools
-import json
 import os
 import random
-import re
 import shutil
 import sys
 import tempfile
 from pathlib import Path
 
-from tests.kernel.project_fleet import tool
+from tests.kernel.project_fleet.checkout import MOUNTS, Checkout, write_blog
 from tests.kernel.project_fleet.hosts import Host
+from tests.kernel.project_fleet.operator import (
+    CUT,
+    DONE,
+    FAILED,
+    IS_FORMER,
+    REFUSED,
+    Operator,
+    list_remedies,
+    tool,
+)
+from tests.kernel.project_fleet.promises import ADOPTED_TIME, ROLES
 
-from overweave.core.errors import FleetError, OverweaveError, Refused
+from overweave.core.compose import ComposeSource
+from overweave.core.errors import OverweaveError
 
-MOUNTS = ("data:/data", "other:/data", "/mnt/pg:/data", "./pg:/data", "")
-"""Of the database. Without one, its image gives it an anonymous volume."""
-ROLES = {"db": "db", "pg": "db", "web": "web"}
 WEIGHTS = {
-    "run_up": 14,
-    "write_row": 5,
-    "run_down": 1,
-    "prune_copies": 1,
-    "change_checkout": 4,
-    "change_project": 1,
-    "restore_backup": 2,
+    "run_up": 7,
+    "release_version": 7,
+    "run_rollback": 6,
+    "run_drain": 3,
+    "update_blog": 1,
+    "follow_check": 3,
+    "write_some_row": 3,
+    "change_checkout": 2,
+    "change_project": 2,
+    "prune_images": 1,
+    "restore_backup": 1,
     "lose_data": 1,
     "take_host_away": 1,
 }
-if not tool.IS_RELEASE:
-    WEIGHTS |= {"run_drain": 2, "run_rollback": 2, "run_fail_over": 2}
-ADOPTED_TIME = 1
-OPTION = re.compile(r"-> `((?:--(?:move-data|use-data|start-empty) \w+ ?)+)`")
+if not IS_FORMER:
+    WEIGHTS |= {"run_down": 1, "prune_copies": 1, "run_fail_over": 2}
+STATELESS = ("api", "blog")
 
 
-def write_project(folder, service="db", mount=MOUNTS[0], **more):
-    services = {
-        service: {"image": "db-volume", "volumes": [mount] if mount else [], **more},
-        "web": {"image": "web", "volumes": ["./www:/www"]},
-    }
-    (folder / "www").mkdir(parents=True, exist_ok=True)
-    (folder / "compose.yaml").write_text(
-        json.dumps({"services": services, "volumes": {"data": None, "other": None}})
-    )
-
-
-def is_twin(one, other):
-    return one is not other and one.mounts[0]["Source"] == other.mounts[0]["Source"]
-
-
-class History:
-    """``rows`` has, by role and host, the rows of each instance that counts. ``broken`` has the broken
-    promises."""
+class History(Operator):
+    """``is_settled`` says that the last command has left the shop whole. ``rejected`` has the versions of the
+    api that were rolled back, and ``drained`` the hosts that the operator has tried to drain."""
 
     def __init__(self, hosts, folder, seed):
-        self.hosts, self.folder, self.random = hosts, folder / "shop", random.Random(seed)
-        self.log, self.broken, self.numbers = [], [], itertools.count()
-        self.precious = {host.name: {} for host in hosts}
-        self.rows, self.twins, self.waived = {"db": {}, "web": {}}, {}, set()
-        self.away, self.is_settled, self.last_command, self.cut_step = None, False, "", None
-        self.awaits_adoption, self.has_lost_data, self.skipped = False, False, []
-        self.service, self.mount = "db", self.random.choice(MOUNTS)
-        for host in hosts:
-            host.wipe()
-            host.engine.on_start = lambda container, host=host: self.examine_start(host, container)
-        write_project(self.folder, self.service, self.mount)
+        super().__init__(hosts, folder / "shop", random.Random(seed))
+        self.is_settled, self.awaits_adoption, self.has_lost_data = False, False, False
+        self.last_command, self.rejected, self.drained = ["up"], set(), []
+        self.checkout = Checkout(self.folder, self.random.choice(MOUNTS))
+        self.checkout.write()
+        write_blog(folder / "blog", 0)
         (self.folder / "www/index.html").write_text("code")
         (self.folder / f"www/upload-{next(self.numbers)}").write_text("upload 0")
-        if self.random.random() < 0.4:
+        if self.random.random() < 0.3:
             self.start_by_hand()
-
-    @property
-    def present(self):
-        return [host for host in self.hosts if host is not self.away]
+        self.run_up()
 
     def run_events(self, count):
         for name in self.random.choices(list(WEIGHTS), list(WEIGHTS.values()), k=count):
+            if self.broken and not IS_FORMER:
+                break
             getattr(self, name)()
             self.examine_files()
-            if self.broken and not tool.IS_RELEASE:
-                break
 
-    # The promises.
+    # What containers and operators do by hand.
 
-    def examine_files(self, *, is_allowed=lambda host, path: False):
-        for host in self.hosts:
-            files = host.read_files()
-            texts, precious = set(files.values()), self.precious[host.name]
-            for text in precious.keys() - texts:
-                if not is_allowed(host, path := precious.pop(text)):
-                    self.broken.append(f"lost {text} at {host.name}:{path}")
-            precious |= {
-                text: path for path, text in files.items() if text in precious or text.startswith("upload")
-            }
-
-    def read_rows(self, host, container):
-        files = host.read_files(*(mount["Source"] for mount in container.mounts))
-        # A file that `up` has shipped from the checkout has the same text as the adopted one.
-        own = (
-            text for path, text in files.items() if host.engine.locate(path).stat().st_mtime == ADOPTED_TIME
-        )
-        return {*own, *(text for text in files.values() if text.startswith("row"))}
-
-    def list_running(self, role):
-        found = ((host, c) for host in self.present for c in host.engine.containers if c.is_running)
-        return [(host, container) for host, container in found if ROLES[container.service] == role]
-
-    def examine_start(self, host, container):
-        role, found = ROLES[container.service], self.read_rows(host, container)
-        known = {name: rows for name, rows in self.rows[role].items() if rows}
-        others = [at.name for at, other in self.list_running(role) if other is not container]
-        if known and role not in self.waived:
-            sources = (
-                [host.name]
-                if host.name in self.rows[role]
-                else [name for name in known if name not in others]
-            )
-            source = next((name for name in sources if self.rows[role][name] <= found), None)
-            if not source:
-                self.broken.append(f"started {role} on {host.name} with {found}, and it had {known}")
-            elif any(at is host and is_twin(c, container) for at, c in self.list_running(role)):
-                self.broken.append(f"started {role} twice on {host.name}")
-            elif source != host.name:
-                self.twins[role] = {source, host.name}
-        self.rows[role][host.name] = found
-        if role == "db":
-            self.write_row(host, container)
-
-    # What containers and operators do.
-
-    def put_file(self, host, path, kind):
-        text = f"{kind} {next(self.numbers)}"
-        file = host.engine.locate(f"{path}/{text.replace(' ', '-')}")
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(text)
-        self.precious[host.name][text] = path
-        return text
-
-    def write_row(self, host=None, container=None):
-        if not host and (running := self.list_running(self.random.choice(("db", "web")))):
-            host, container = self.random.choice(running)
-        if host:
-            role = ROLES[container.service]
-            row = self.put_file(host, container.mounts[0]["Source"], "row")
-            self.log.append(f"{container.service} writes {row} on {host.name}")
-            if host.name in self.rows[role]:
-                self.rows[role][host.name].add(row)
-                if host.name in self.twins.get(role, ()):
-                    for other in self.twins.pop(role) - {host.name}:
-                        self.rows[role].pop(other, None)
+    def write_some_row(self):
+        if running := self.list_running(self.random.choice(("db", "web"))):
+            self.write_row(*self.random.choice(running))
 
     def start_by_hand(self):
         """Run the project with Compose on a host, let it write, and copy its folder to this machine."""
@@ -192,23 +113,35 @@ class History:
             (www / "app.sqlite").write_text(f"test {next(self.numbers)}")
 
     def change_project(self):
-        if self.random.random() < 0.3:
-            self.service = "pg" if self.service == "db" else "db"
+        """Rename the database or its volume, and often deploy that and take it back."""
+        checkout = self.checkout
+        if self.random.random() < 0.5:
+            checkout.service = "pg" if checkout.service == "db" else "db"
         elif self.is_settled:
-            self.mount = self.random.choice(MOUNTS)
-        self.log.append(f"project: {self.service} mounts {self.mount!r}")
-        write_project(self.folder, self.service, self.mount)
+            checkout.mount = self.random.choice(MOUNTS)
+        self.log.append(f"project: {checkout.service} mounts {checkout.mount!r}")
+        checkout.write()
+        if self.random.random() < 0.6:
+            self.run_up(["up"])
+            self.run_rollback()
+
+    def prune_images(self):
+        """Run `docker system prune -af` on all hosts."""
+        if self.is_settled:
+            self.log.append("the hosts are pruned")
+            for host in self.present:
+                host.engine.prune()
 
     def create_place(self, host):
         """Return the path that the database would have on a host; "" if an operator would not know it."""
-        source = self.mount.partition(":")[0]
+        source = self.checkout.mount.partition(":")[0]
         if source in ("data", "other"):
             return host.engine.create_volume(f"shop_{source}")["Source"]
         return source if source == "/mnt/pg" else ""
 
     def restore_backup(self):
         """Restore a backup on a host, often on that of the last run."""
-        named = [host for host in self.present if f"={host.name}" in self.last_command]
+        named = [host for host in self.present if f"={host.name}" in " ".join(self.last_command)]
         host = self.random.choice(named or self.present)
         if path := self.create_place(host):
             self.log.append(f"a backup is restored to {host.name}:{path}")
@@ -219,7 +152,10 @@ class History:
     def move_by_hand(self, target):
         """Finish an interrupted move of the database by hand, and run `up` without the option."""
         found = (
-            (host, c) for host in self.present for c in host.engine.containers if c.service == self.service
+            (host, c)
+            for host in self.present
+            for c in host.engine.containers
+            if c.service == self.checkout.service
         )
         stopped = [
             (host, c.mounts[0]["Source"]) for host, c in found if host is not target and not c.is_running
@@ -233,7 +169,7 @@ class History:
         source.do(f"find {old} -mindepth 1 -delete")
         self.examine_files(is_allowed=lambda at, path: at is source)
         self.has_lost_data = True
-        self.run_up(f"--place={self.service}={target.name}")
+        self.run_up(["up", f"--place={self.checkout.service}={target.name}"])
 
     def lose_data(self):
         """Reinstall a host, or remove the database's container with its volume or the files in it."""
@@ -256,164 +192,205 @@ class History:
     def take_host_away(self):
         if self.away or self.is_settled:
             self.away, self.is_settled = None if self.away else self.random.choice(self.hosts), False
-            self.log.append(f"away: {self.away and self.away.name}")
+            self.skips = not IS_FORMER and self.random.random() < 0.6
+            self.log.append(f"away: {self.away and self.away.name}, skipped: {self.skips}")
 
     # Commands.
 
-    def run_steps(self, steps):
-        """Run a command's steps, and now and then interrupt them. Return whether all have run."""
-        cut, fails = None, self.random.random() < 0.05
-        if steps and self.random.random() < 0.35:
-            copies = [index for index, step in enumerate(steps) if str(step).startswith("copy and verify")]
-            index = self.random.choice(copies if copies and self.random.random() < 0.4 else range(len(steps)))
-            cut = index, self.random.randrange(6)
-        self.cut_step = steps[cut[0]] if cut else None
-        for host in self.hosts:
-            host.engine.fails_to_start, host.kills_programs = fails, self.random.random() < 0.3
-        try:
-            tool.run_steps(self.present, steps, cut)
-        except OverweaveError as e:
-            self.log.append(
-                f"    ends at {cut and steps[cut[0]].host} {cut and steps[cut[0]]} {cut}: {e.message}"
-            )
-            if e.message != "interrupted" and not fails and not tool.IS_RELEASE:
-                self.broken.append(f"a step has failed: {e}")
-            return False
-        return True
+    def run_change(self, words, cuts=0.3):
+        """Type a command for the shop with its remedies, and examine what has come of it."""
+        was_settled, former = self.is_settled, self.list_versions("api")
+        ending = self.type_command(words, cuts)
+        if ending != REFUSED and self.task == "up":
+            self.rejected.discard(self.checkout.version)
+        if ending == DONE and "blog" in self.typed:
+            return ending
+        if ending == DONE:
+            self.examine_success(was_settled)
+        elif ending != REFUSED:
+            self.is_settled = False
+        if ending == FAILED and was_settled and "shop is back at release" in str(self.error):
+            apis = [container for _, container in self.list_running("api")]
+            if self.list_versions("api") != former or any(api.health != "healthy" for api in apis):
+                self.broken.append(f"the undo has left the api at {self.list_versions('api')}, not {former}")
+        has_failed_undo = ending == FAILED and "could not be returned" in str(self.error)
+        if has_failed_undo and was_settled and "does not start" not in str(self.error):
+            self.broken.append(f"the undo has failed: {self.error}")
+        return ending
 
-    def choose_command(self):
-        if self.random.random() < 0.2:
-            return self.last_command.replace("--start-empty", "--use-data")
-        names, words = [host.name for host in self.present], []
-        for service, chance in ((self.service, 0.6), ("web", 0.2)):
-            if self.random.random() < chance:
-                count = 2 if self.random.random() < 0.1 else 1
-                words.append(f"--place={service}={','.join(self.random.sample(names, count))}")
-        chances = {"--move-data": 0.5, "--leave-data": 0.05, "--remove-orphans": 0.3}
-        if not tool.IS_RELEASE:
-            chances |= dict.fromkeys(("--replace-files=www", "--delete-files=www"), 0.05)
-            chances |= dict.fromkeys((f"--use-data={self.service}", f"--start-empty={self.service}"), 0.05)
-        return " ".join(
-            [*words, *(option for option, chance in chances.items() if self.random.random() < chance)]
-        )
+    def examine_success(self, was_settled):
+        is_whole_up = self.task == "up" and not {*ROLES, "api"} & {*self.typed[1:2]}
+        findings = [] if self.away else tool.list_findings(self.open_session())
+        checks = {finding.check for finding in findings if "shop" in finding.seen}
+        self.is_settled = not self.away and not checks and (was_settled or is_whole_up)
+        if self.is_settled or is_whole_up:
+            self.accept_running()
+            self.awaits_adoption = self.has_lost_data = False
+        if is_whole_up and not self.away:
+            self.examine_up()
+        if was_settled and not self.away and checks - {"placement.unhealthy"}:
+            self.broken.append(f"{self.task} has succeeded, and `check` finds {checks}")
 
-    def plan_up(self, command):
-        """Return the steps of `up`, or else its refusal."""
-        self.log.append(f"up {command}")
-        try:
-            return tool.plan_words(self.present, self.folder, command, away=self.skipped).plan.steps
-        except OverweaveError as e:
-            self.log.append(f"    refused: {e}")
-            return e
-
-    def run_up(self, command=""):
-        steps = self.plan_up(command := command or self.choose_command())
-        if isinstance(steps, OverweaveError):
-            ways = [OPTION.findall(str(failure)) for failure in getattr(steps, "failures", [steps])]
-            if not all(ways) or self.random.random() < 0.3:
-                return
-            command += "".join(" " + re.sub(r" (?!-)", "=", self.random.choice(found)) for found in ways)
-            if isinstance(steps := self.plan_up(command), OverweaveError):
-                self.broken.append("the options of the refusal are refused")
-                return
-        self.last_command = command
-        placed = re.findall(r"--place=(\w+)", command) or ROLES
-        self.waived |= {ROLES[name] for name in re.findall(r"--(?:use-data|start-empty)=(\w+)", command)}
-        self.waived |= {ROLES[name] for name in placed if "--leave-data" in command}
-        self.waived |= {"web"} if "--replace-files" in command or "--delete-files" in command else set()
-        # A service without data may start on several hosts.
-        self.waived |= {role for role, rows in self.rows.items() if not any(rows.values()) and "," in command}
-        self.is_settled = self.run_steps(steps)
-        if self.is_settled:
-            self.examine_result(command)
-        elif self.cut_step and "copy and verify" in str(self.cut_step) and self.random.random() < 0.4:
-            self.move_by_hand(next(host for host in self.hosts if host.name == self.cut_step.host))
-
-    def examine_result(self, command):
-        self.waived, self.twins, self.awaits_adoption, self.has_lost_data = set(), {}, False, False
-        for role, service in (("db", self.service), ("web", "web")):
-            running = [(host, c) for host, c in self.list_running(role) if c.service == service]
-            self.rows[role] = {host.name: self.read_rows(host, container) for host, container in running}
-            if not running:
+    def examine_up(self):
+        for service in (self.checkout.service, "web", "api"):
+            if not any(c.service == service for _, c in self.list_running(ROLES.get(service, service))):
                 self.broken.append(f"{service} does not run")
         code = (self.folder / "www/index.html").read_text()
         for host, container in self.list_running("web"):
             if code not in host.read_files(container.mounts[0]["Source"]).values():
                 self.broken.append(f"the code has not arrived on {host.name}")
-        if not tool.IS_RELEASE and (again := self.plan_up(command)):
-            self.broken.append(
-                f"a second run has more to do: "
-                f"{again if isinstance(again, Exception) else [*map(str, again)]}"
+        if not IS_FORMER:
+            again = tool.run_command(
+                self.open_session(), ComposeSource(self.folder), self.typed, dry_run=True
             )
-        self.log.pop()
+            if again.plan:
+                self.broken.append(f"a second run has more to do: {[*map(str, again.plan.steps)]}")
 
-    def run_drain(self):
-        host, moves = self.random.choice(self.present).name, self.random.random() < 0.8
-        self.log.append(f"drain {host}, moving data: {moves}")
-        self.run_from_releases(tool.iter_drain_plans(self.present, host, moves=moves))
+    def choose_up(self):
+        if self.random.random() < 0.2:
+            return [word.replace("--start-empty", "--use-data") for word in self.last_command]
+        names, words, db = [host.name for host in self.present], ["up"], self.checkout.service
+        for service, chance in ((db, 0.6), ("web", 0.2), ("api", 0.3)):
+            if self.random.random() < chance:
+                count = 2 if self.random.random() < (0.4 if service == "api" else 0.1) else 1
+                words.append(f"--place={service}={','.join(self.random.sample(names, count))}")
+        chances = {"--move-data": 0.5, "--leave-data": 0.05, "--remove-orphans": 0.3}
+        chances |= dict.fromkeys(("--replace-files=www", "--delete-files=www"), 0.05)
+        chances |= dict.fromkeys((f"--use-data={db}", f"--start-empty={db}"), 0.05)
+        return [*words, *(option for option, chance in chances.items() if self.random.random() < chance)]
 
-    def run_fail_over(self):
-        """Lose the database's host, start the services elsewhere with --skip-unreachable, and let it
-        return."""
-        if not self.is_settled or self.away or len(running := self.list_running("db")) != 1:
+    def run_up(self, words=None):
+        self.last_command = words or self.choose_up()
+        ending = self.run_change(self.last_command)
+        if ending == CUT and "copy and verify" in str(self.cut_step) and self.random.random() < 0.3:
+            self.move_by_hand(next(host for host in self.hosts if host.name == self.cut_step.host))
+
+    def release_version(self):
+        """Deploy a new version, which may fail, of the whole shop or of one service."""
+        checkout = self.checkout
+        checkout.version += 1
+        checkout.db_version += self.random.random() < 0.3
+        checkout.fault = self.random.choices(("", "api", "migrate"), (6, 2, 1))[0]
+        checkout.write()
+        self.log.append(
+            f"version {checkout.version}, database {checkout.db_version}, fault {checkout.fault!r}"
+        )
+        is_partial = self.is_settled and self.random.random() < 0.3
+        self.run_change(["up", *[self.random.choice(("api", "web"))] * is_partial], cuts=0.2)
+        if checkout.fault:
+            checkout.fault, checkout.version = "", checkout.version + 1
+            checkout.write()
+
+    def update_blog(self):
+        """Deploy the second project, which must leave the shop alone."""
+        if self.away:
             return
-        ((lost, old),) = running
-        self.away, self.skipped, self.is_settled = lost, [lost.name], False
-        self.log.append(f"{lost.name} is lost")
-        target = self.random.choice(self.present).name
-        self.run_up(f"--place={old.service}={target} --place=web={target} --leave-data")
-        self.away, self.skipped, self.is_settled = None, [], False
-        for service in tool.list_abandoned_services(self.hosts, lost.name):
-            for container in [c for c in lost.engine.containers if c.service == service]:
-                container.is_running = False
-                lost.engine.remove_containers([container.id])
-        if len({host for host, _ in self.list_running("db")}) > 1:
-            self.broken.append(f"{lost.name} returns with its old database")
+        write_blog(self.folder.with_name("blog"), next(self.numbers))
+        before = self.list_ids(ROLES.keys() | {"api"})
+        place = f"--place=blog={self.random.choice(self.hosts).name}"
+        self.type_command(["up", "--project", "blog", place], cuts=0)
+        if self.task == "up" and self.list_ids(ROLES.keys() | {"api"}) != before:
+            self.broken.append("an update of the blog has touched the shop")
+        self.is_settled &= self.task == "up"
+
+    def list_ids(self, services):
+        containers = (container for host in self.hosts for container in host.engine.containers)
+        return {(c.id, c.is_running) for c in containers if c.service in services}
 
     def run_rollback(self):
-        self.log.append("rollback")
-        self.run_from_releases(tool.iter_rollback_plans(self.present))
+        was_settled, before, blog = self.is_settled, self.list_versions("api"), self.list_ids(["blog"])
+        words = ["rollback", *["api"] * (self.random.random() < 0.15)]
+        if self.run_change(words, cuts=0.2) != DONE or self.task != "rollback" or self.away:
+            return
+        after = self.list_versions("api")
+        if after & self.rejected and after != before:
+            self.broken.append(f"a rollback has brought back {after}, which was rolled back")
+        if self.list_ids(["blog"]) != blog:
+            self.broken.append("a rollback of the shop has touched the blog")
+        self.rejected |= before - after if was_settled else set()
 
-    def run_from_releases(self, plans):
-        """Run the plans of a task that needs no checkout, unless it refuses."""
-        if not self.is_settled:
+    def run_drain(self):
+        """Drain a host, or undo the last drain. No service changes its version by that."""
+        undoes = bool(self.drained) and self.random.random() < 0.7
+        name = self.drained.pop() if undoes else self.random.choice(self.present).name
+        self.drained += [] if undoes else [name]
+        words = ["drain", name, *["--undo"] * undoes, *["--move-data"] * (self.random.random() < 0.7)]
+        was_settled, before = self.is_settled, [*map(self.list_versions, ("db", *STATELESS))]
+        if self.run_change(words) != DONE or self.task != "drain" or not was_settled:
             return
-        try:
-            for planned in plans:
-                self.is_settled = self.run_steps(planned.plan.steps)
-                if not self.is_settled:
-                    return
-        except Refused as e:
-            self.log.append(f"    refused: {e}")
+        if (after := [*map(self.list_versions, ("db", *STATELESS))]) != before:
+            self.broken.append(f"a drain has changed versions from {before} to {after}")
+        host = next(host for host in self.hosts if host.name == name)
+        staying = [c.service for c in host.engine.containers if c.is_running and c.service in STATELESS]
+        if staying and not undoes and not IS_FORMER:
+            self.broken.append(f"a drain has left {staying} on {name}")
+
+    def follow_check(self):
+        """Type one of the commands that `check` prints for a change that is half done."""
+        findings = [] if self.away else tool.list_findings(self.open_session())
+        unfinished = [finding for finding in findings if finding.check == "placement.unfinished"]
+        if unfinished and (ways := list_remedies(unfinished[0].fix)):
+            self.log.append(f"check: {unfinished[0].seen}")
+            words = self.random.choice(ways)
+            has_succeeded = self.run_change(words, cuts=0) == DONE and self.typed == words
+            remaining = [finding.seen for finding in tool.list_findings(self.open_session())]
+            if has_succeeded and unfinished[0].seen in remaining:
+                self.broken.append("the advice of `check` has not helped")
+
+    def run_fail_over(self):
+        """Lose the database's host, restore a backup elsewhere, and let the host return."""
+        if not self.is_settled or len(running := self.list_running("db")) != 1:
             return
-        except FleetError as e:
-            if not all(isinstance(failure, Refused) for failure in e.failures):
-                raise
-            self.log.append(f"    refused: {e}")
-            return
-        self.twins = {}
-        for role in self.rows:
-            self.rows[role] = {host.name: self.read_rows(host, c) for host, c in self.list_running(role)}
+        ((lost, old),) = running
+        self.away, self.skips, self.is_settled = lost, True, False
+        target, before = self.random.choice(self.present), self.list_versions("api")
+        self.log.append(f"{lost.name} is lost")
+        name = f"backup-{next(self.numbers)}"
+        (backup := self.folder.with_name(name)).write_text(name)
+        words = ["runbook.fail-over", lost.name, old.service, target.name, str(backup)]
+        self.backup, self.waived = name, {"db"}
+        if self.random.random() < 0.3:
+            self.type_command([*words, "--restore=false"], cuts=0)
+            if self.task == words[0] and self.list_running("db"):
+                self.broken.append("a database runs after its restore has failed")
+        for cuts in (0.4, 0):
+            if (ending := self.type_command([*words, f"--restore=cat > {name}"], cuts)) in (DONE, REFUSED):
+                break
+        is_done = ending == DONE and self.task == words[0]
+        if is_done and self.list_versions("api") != before:
+            self.broken.append("the fail-over has changed the version of the api")
+        self.backup, self.away = "", None
+        if is_done:
+            self.rows["db"].pop(lost.name, None)
+            self.type_command([tool.CATCH_UP], cuts=0)
+            if [host for host, _ in self.list_running("db")] != [target]:
+                self.broken.append(f"{lost.name} returns with its old database")
+
+    def run_plan(self, steps):
+        """Run the steps of a task that is no change, and now and then interrupt them."""
+        is_cut = steps and self.random.random() < 0.3
+        cut = (self.random.randrange(len(steps)), self.random.randrange(3)) if is_cut else None
+        with contextlib.suppress(OverweaveError):
+            tool.run_steps(self.present, steps, cut)
 
     def run_down(self):
         if self.awaits_adoption:
             return  # Only its containers say where such a project's folder is.
-        volumes = not self.away and self.random.random() < 0.2
+        volumes, self.is_settled = not self.away and self.random.random() < 0.2, False
         self.log.append(f"down, volumes: {volumes}")
         with contextlib.suppress(OverweaveError):
-            self.run_steps(tool.list_down_steps(self.present, volumes=volumes))
+            self.run_plan(tool.list_down_steps(self.present, volumes=volumes, spared=["blog"]))
         if volumes:
-            self.waived, self.is_settled = {*self.rows}, False
+            self.waived = {*self.rows}
+            self.rejected.clear()
             self.examine_files(is_allowed=lambda host, path: "/volumes/" in path or "/upload" in path)
 
     def prune_copies(self):
-        if tool.IS_RELEASE:
-            return
         from overweave.projects.data.listing import plan_pruning
 
         steps = plan_pruning(tool.list_data_rows(self.present)).steps
         self.log.append(f"prune {[(step.host, step.path) for step in steps]}")
-        self.run_steps(steps)
+        self.run_plan(steps)
         named = {(step.host, step.path) for step in steps}
         self.examine_files(
             is_allowed=lambda at, path: any(at.name == h and path.startswith(f"{p}/") for h, p in named)

@@ -1,111 +1,82 @@
-"""Runs the real planners and steps of `up`, `down` and `data` on the hosts, one step after the other."""
+"""Runs the real changes, and the plans of `down` and `data`, on the hosts."""
 
 from __future__ import annotations
 
 import itertools
-from importlib.util import find_spec
+from dataclasses import replace
+from pathlib import Path
+
+from tests.kernel.project_fleet.commands import open_session, parse_command
 
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import Interrupted
 from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
-from overweave.inventory.compose.read import read_project
-from overweave.inventory.load import parse_fleet
-from overweave.overlay.session import Session
-from overweave.projects.change.up import plan_up
+from overweave.projects.change import kinds
+from overweave.projects.change.model import Instructions, Networks
+from overweave.projects.change.run import Operator, run_change
+from overweave.projects.check.placements import check_placements
 from overweave.projects.daily.down import plan_down
-from overweave.projects.planning.placement import parse_places
-from overweave.projects.planning.plan import UpOptions
-from overweave.projects.reading.read import read_bundle
-from overweave.projects.survey.facts import survey_fleet
-from overweave.remote.facts.fleet import FleetFacts
+from overweave.projects.data.listing import list_data
+from overweave.projects.planning.intent import Restore
+from overweave.projects.survey.facts import survey_drains, survey_fleet, survey_started_projects
 from overweave.remote.steps.context import StepContext
 
-IS_RELEASE = not find_spec("overweave.projects.data")
-"""Whether the code is that of 91e414cd, in which the tests must find the known faults."""
-_CLOCK = itertools.count(1_800_000_000)
+CATCH_UP = "catch-up"
+"""Stands for the last step of the runbook `fail-over`, which has no command line of its own."""
 
 
-def open_session(hosts):
-    fleet, cancel = parse_fleet(f"hosts: [{', '.join(host.name for host in hosts)}]"), CancelFlag()
-    connections = {host.name: host for host in hosts}
-    return Session(
-        fleet, FleetFacts(fleet, {}), connections, cancel, SystemClock(cancel), lambda *_: None, None
-    )
+def _pick(group, values):
+    return group(**{name: values[name] for name in group._fields if values.get(name) is not None})
 
 
-def plan_words(hosts, folder, command, *, who="ops", separate=(), away=()):
-    """Return the plan of `up` with these options, each written as --NAME=VALUE or --NAME.
-
-    --inventory-place stands for the inventory's `place:`.
-    """
-    words = command.split()
-
-    def list_values(option):
-        return [word.partition("=")[2] or "*" for word in words if word.partition("=")[0] == option]
-
-    session = open_session(hosts)
-    source = ComposeSource(folder, **({"separate_data": separate} if separate else {}))
-    names = session.fleet.names
-    bundles = [read_bundle(source, read_project(source, names) if IS_RELEASE else names)]
-    wishes = parse_places(list_values("--place"), bundles, session.fleet)
-    leaves, common = (
-        "--leave-data" in words,
-        {"remove_orphans": "--remove-orphans" in words, "pull": "--pull" in words},
-    )
-    if IS_RELEASE:
-        return plan_up(session, bundles, wishes, UpOptions("--move-data" in words, leaves, **common))
-    from overweave.cli.execution.data_options import DataOptions, read_choices
-
-    moved, used, emptied, replaced, deleted = map(
-        list_values, ("--move-data", "--use-data", "--start-empty", "--replace-files", "--delete-files")
-    )
-    choices = read_choices(
-        DataOptions(moved, used, emptied, leaves, replaced, deleted), [source], bundles, wishes
-    )
-    wishes = parse_places(
-        [*list_values("--place"), *list_values("--inventory-place")], bundles, session.fleet
-    )
-    return plan_up(
-        session,
-        bundles,
-        wishes,
-        UpOptions(choices, who=who, time=next(_CLOCK), away=dict.fromkeys(away), **common),
-    )
+def _make_change(session, source, words):
+    task, values = (CATCH_UP, {}) if words == [CATCH_UP] else parse_command(words)
+    instructions, project = _pick(Instructions, values), values.get("project")
+    if project and project != source.file.name:
+        source = ComposeSource(source.file.with_name(project))
+    if task == "up":
+        return kinds.for_up(session.wanted, [source], _pick(kinds.UpRequest, values), instructions)
+    projects = survey_started_projects(session)
+    if task not in ("drain", CATCH_UP):
+        projects = {name: states for name, states in projects.items() if name == source.file.name}
+    away = [name for name in session.wanted.names if name not in session.hosts]
+    survey = kinds.Survey(session.wanted, projects, {source.file.name: source}, survey_drains(session), away)
+    match task:
+        case "rollback":
+            return kinds.for_rollback(survey, values["service"], values["to"], instructions)
+        case "drain" if values["undo"]:
+            return kinds.for_undrain(survey, values["host"], instructions)
+        case "drain":
+            return kinds.for_drain(survey, values["host"], values["to"], instructions)
+        case "runbook.fail-over":
+            restore = Restore(values["service"], Path(values["backup"]), values["restore"])
+            return kinds.for_fail_over(survey, values["host"], values["to"], restore, instructions)
+    return kinds.for_catching_up(survey, instructions)
 
 
-def iter_drain_plans(hosts, name, *, moves):
-    from overweave.projects.data.choices import Choices
-    from overweave.projects.data.rules import Answer
-    from overweave.projects.hosts import drain
-
-    projects, _ = survey_fleet(session := open_session(hosts))
-    wishes, _ = drain.choose_places(projects, name, [host.name for host in hosts if host.name != name], None)
-    drain.plan_first_releases(projects, wishes)
-    choices = {key: Choices({Answer.MOVE: {*places} if moves else set()}) for key, places in wishes.items()}
-    yield from drain.iter_move_plans(session, wishes, UpOptions(choices, time=next(_CLOCK)))
+def run_command(session, source, words, on_plan=lambda plan: None, *, who="ops", dry_run=False):
+    """Run the change of a command line, and return its outcome. These hosts have no networks."""
+    change = replace(_make_change(session, source, words), networks=Networks.LEAVE)
+    return run_change(session, change, Operator(who, lambda planned, plan: on_plan(plan)), dry_run=dry_run)
 
 
-def iter_rollback_plans(hosts):
-    from overweave.projects.releases.history import choose_target, find_history
-    from overweave.projects.releases.rollback import iter_return_plans
-
-    projects, _ = survey_fleet(session := open_session(hosts))
-    for name, states in projects.items():
-        target = choose_target(name, find_history(states), (), 0)
-        yield from iter_return_plans(session, name, states, target, UpOptions(time=next(_CLOCK)), {})
+def plan_words(hosts, folder, command, *, who="ops", separate=(), place=(), away=()):
+    """Return the plan of `up` with these options. ``separate`` and ``place`` are those of the inventory."""
+    source = ComposeSource(folder, separate_data=separate, place=place)
+    return run_command(
+        open_session(hosts, away), source, ["up", *command.split()], who=who, dry_run=True
+    ).planned
 
 
-def list_abandoned_services(hosts, name):
-    """Return the services whose containers `add-host` removes from a host that returns."""
-    from overweave.projects.survey.facts import find_placement
-
-    placements = map(find_placement, survey_fleet(open_session(hosts))[0].values())
-    return [service for found in placements for service, lost in found["abandoned"].items() if name in lost]
+def list_findings(session):
+    """Return what `check` says of the projects."""
+    return check_placements(session, list(survey_started_projects(session)) or ["shop"])
 
 
-def list_down_steps(hosts, *, volumes=False):
+def list_down_steps(hosts, *, volumes=False, spared=()):
     projects, _ = survey_fleet(open_session(hosts))
+    projects = {name: states for name, states in projects.items() if name not in spared}
     stages = (
         stage for name, states in projects.items() for stage in plan_down(name, states, volumes=volumes)
     )
@@ -113,8 +84,6 @@ def list_down_steps(hosts, *, volumes=False):
 
 
 def list_data_rows(hosts, project="shop"):
-    from overweave.projects.data.listing import list_data
-
     projects, _ = survey_fleet(session := open_session(hosts))
     return list_data(session, project, projects[project]) if project in projects else []
 

@@ -7,11 +7,15 @@ import pytest
 from tests.unit.inventory.test_compose import MAIN
 from tests.unit.projects.test_up_plan import SHOP, read_files
 
-from overweave.cli.execution.data_options import DataOptions, read_choices, replace_places
+from overweave.cli.report.stranded import replace_places
 from overweave.cli.shell.habits import normalise_arguments
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import UsageError
+from overweave.projects.change.answers import read_choices
+from overweave.projects.change.model import Change, Checkout, Instructions
 from overweave.projects.data.rules import ACTIONS, ANSWERS, Answer, Situation
+from overweave.projects.planning.intent import Cause
+from overweave.projects.reading.read import Reading
 
 PAGE = (Path(__file__).parents[3] / "docs/data.md").read_text()
 
@@ -48,12 +52,9 @@ def choose(tmp_path):
     shop = read_files(tmp_path, {MAIN: text, ".env": "PASSWORD=x", "www/a": ""})
 
     def read(placed=(), separate=(), **options):
-        unsaid = dict.fromkeys(("move_data", "use_data", "start_empty", "replace_files", "delete_files"), ())
-        said, source = (
-            DataOptions(**unsaid | {"leave_data": False} | options),
-            ComposeSource(tmp_path, separate_data=separate),
-        )
-        return read_choices(said, [source], [shop], {shop.name: dict.fromkeys(placed, "a")})[shop.name]
+        checkout = Checkout(ComposeSource(tmp_path, separate_data=separate), Reading(), shop)
+        change = Change(Cause(), [checkout], Instructions(**options))
+        return read_choices(change, [shop], {shop.name: dict.fromkeys(placed, "a")})[shop.name]
 
     return read
 

@@ -5,17 +5,15 @@ from dataclasses import replace
 
 import pytest
 from tests.unit.inventory.test_compose import MAIN, write_files
-from tests.unit.projects.test_up_plan import make_host, read_files
+from tests.unit.projects.test_up_plan import make_host, plan_for_states, read_files
 
-from overweave.agent.model.releases import Version, make_empty_history
+from overweave.agent.model.releases import Version, complete_history, make_empty_history
 from overweave.agent.runtime import serving
 from overweave.core.errors import Refused, UsageError
-from overweave.projects.change.options import UpOptions
-from overweave.projects.planning.plan import FileChanges, ProjectPlanner, Surroundings
 from overweave.projects.planning.strategy import choose_strategy
 from overweave.projects.reading.local_files import SavedFiles
 from overweave.projects.reading.read import Reading, read_bundle
-from overweave.projects.releases.history import Author, add_release, choose_target
+from overweave.projects.releases.history import Author, add_release, choose_target, record_return
 
 CHECK = "healthcheck: {test: x}"
 FIRST = "deploy: {update_config: {order: start-first}}"
@@ -56,17 +54,15 @@ def test_update_config_says_how_many_hosts_are_updated_at_once(tmp_path, config,
         tmp_path, {MAIN: f"services: {{web: {{image: x, deploy: {{update_config: {config}}}}}}}"}
     )
     states = {host: make_host("web") for host in "abc"}
-    plan = ProjectPlanner(bundle, states, {}, UpOptions(), Surroundings()).plan_project(
-        dict.fromkeys(states, FileChanges())
-    )
+    plan = plan_for_states(bundle, states)
     stages = (stage.steps for stage in plan.changes.stages if stage.title == "web")
     words = ([step.host if step.restarts else str(step)[5:] for step in steps] for steps in stages)
     assert [" ".join(word for word in found if word != "for web") for found in words] == turns
 
 
-def make_history(*releases):
+def make_history(*releases, history=None):
     """Each release gives a version for web and for db, such as "ab"."""
-    history = make_empty_history()
+    history = history or make_empty_history()
     for letters in releases:
         versions = {
             name: Version(
@@ -95,6 +91,44 @@ def test_rollback_leads_to_the_release_before_or_a_service_to_its_version_before
     assert choose_target("shop", history | {"unfinished": ["web"]}, (), 0).number == 3
     with pytest.raises(Refused, match="no earlier release"):
         choose_target("shop", history | {"current": 1}, (), 0)
+
+
+def roll_back(history, services=(), number=0):
+    target = choose_target("shop", history, services, number)
+    return record_return(history, target, dict(target.versions))
+
+
+def list_settings(history):
+    return "".join(version["settings"] for version in history["running"].values())
+
+
+def test_rollback_skips_a_release_that_was_rolled_back_and_pruning_keeps_its_goal():
+    history = make_history("c", "d", history=roll_back(make_history("a", "b")))
+    assert [(r["number"], r["before"]) for r in history["releases"]] == [(1, 0), (3, 1), (4, 3)]
+    history = roll_back(roll_back(history))
+    assert (list_settings(history), [r["is_rolled_back"] for r in history["releases"]]) == (
+        "a",
+        [False, True, True],
+    )
+
+
+@pytest.mark.parametrize(("bad", "before_fix"), [("ba", "aa"), ("bb", "ab")])
+def test_rollback_of_a_fix_does_not_bring_back_a_service_that_was_rolled_back_alone(bad, before_fix):
+    history = make_history(f"c{bad[1]}", history=roll_back(make_history("aa", bad), ["web"]))
+    assert list_settings(roll_back(history)) == before_fix
+
+
+def test_rollback_after_a_step_forward_leads_to_where_that_began():
+    history = roll_back(roll_back(make_history("a", "b", "c"), number=1), number=3)
+    assert list_settings(roll_back(history)) == "a"
+
+
+def test_history_of_format_1_gets_the_predecessors_that_its_changes_show():
+    history = make_history("ab", history=roll_back(make_history("aa", "ba")))
+    for release in history["releases"]:
+        del release["before"], release["is_rolled_back"]
+    found = [(r["before"], r["is_rolled_back"]) for r in complete_history(history)["releases"]]
+    assert found == [(0, False), (1, True), (1, False)]
 
 
 def test_named_service_brings_what_it_needs_and_leaves_the_others_unread(tmp_path):

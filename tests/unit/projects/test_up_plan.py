@@ -9,10 +9,14 @@ from overweave.agent.model.placement import ServiceContainer, make_empty_record
 from overweave.cli.shell.habits import translate_compose_words
 from overweave.core.errors import Refused, UsageError
 from overweave.inventory.load import parse_fleet
+from overweave.projects.change.answers import parse_places
 from overweave.projects.data.choices import Choices
+from overweave.projects.planning.decisions import Surroundings, decide_project
+from overweave.projects.planning.intent import Intent
 from overweave.projects.planning.obstacles import find_name_clashes
-from overweave.projects.planning.placement import parse_places, place_services
-from overweave.projects.planning.plan import FileChanges, ProjectPlanner, Surroundings, UpOptions
+from overweave.projects.planning.packing import Packer
+from overweave.projects.planning.placement import place_services
+from overweave.projects.planning.plan import FileChanges, plan_project
 from overweave.projects.planning.shipment import choose_folder, pack_builds, pack_services
 from overweave.projects.reading.local_files import MAX_BYTES
 from overweave.projects.reading.read import Reading, read_bundle
@@ -43,6 +47,12 @@ def make_host(*running, **record):
         make_empty_record() | {"folder": FOLDER} | record,
         tuple(ServiceContainer("myshop", name, name, name, "running") for name in running),
     )
+
+
+def plan_for_states(bundle, states, **intent):
+    """Plan for hosts that have all files already."""
+    decisions = decide_project(bundle, states, Intent(**intent), Surroundings())
+    return plan_project(Packer(decisions), dict.fromkeys(states, FileChanges()))
 
 
 def test_service_stays_where_it_runs_and_new_one_follows_its_tie_or_takes_the_first_host(shop):
@@ -88,9 +98,7 @@ def test_service_on_two_hosts_is_refused_where_its_names_would_clash(
 
 def test_update_begins_on_the_broken_host_and_waits_there(shop):
     states = {"a": make_host("api"), "b": make_host()}
-    plan = ProjectPlanner(shop, states, {"api": ["a", "b"]}, UpOptions(), Surroundings()).plan_project(
-        dict.fromkeys(states, FileChanges())
-    )
+    plan = plan_for_states(shop, states, wishes={"api": ["a", "b"]})
     assert [f"{step.host}: {step}" for step in plan.changes.steps[3:-2]] == [
         "a: start backup, db",
         "a: wait for db",
@@ -147,7 +155,7 @@ def test_build_context_has_none_of_our_files_and_a_limit(tmp_path):
 )
 def test_wrong_place_option_is_named(shop, option, message):
     with pytest.raises(UsageError, match=message):
-        parse_places([option], [shop], parse_fleet("hosts: [a]"))
+        parse_places([option], {shop.name: shop.services}, parse_fleet("hosts: [a]"))
 
 
 @pytest.mark.parametrize(

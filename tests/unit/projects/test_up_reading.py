@@ -5,7 +5,7 @@ import time
 
 import pytest
 from tests.unit.inventory.test_compose import MAIN
-from tests.unit.projects.test_up_plan import FOLDER, read_files
+from tests.unit.projects.test_up_plan import FOLDER, plan_for_states, read_files
 
 from overweave.agent.model.needs import HostImage, Ports
 from overweave.agent.model.placement import ServiceContainer, make_empty_record
@@ -13,7 +13,6 @@ from overweave.core.errors import Refused, UsageError
 from overweave.inventory.compose.ports import list_fixed_ports
 from overweave.inventory.load import parse_fleet
 from overweave.overlay.doctor.proxies import find_proxy_problems
-from overweave.projects.planning.plan import FileChanges, ProjectPlanner, Surroundings, UpOptions
 from overweave.projects.planning.proxies import foresee_containers
 from overweave.projects.reading import local_files
 from overweave.projects.reading.dockerfile import parse_dockerfile
@@ -42,8 +41,7 @@ def make_state(images=(), **containers):
 
 
 def plan_images(bundle, states, wishes=None, **options):
-    planner = ProjectPlanner(bundle, states, wishes or {}, UpOptions(**options), Surroundings())
-    plan = planner.plan_project(dict.fromkeys(states, FileChanges()))
+    plan = plan_for_states(bundle, states, wishes=wishes or {}, **options)
     return [f"{step.host}: {step}" for stage in plan.images.stages for step in stage.steps]
 
 

@@ -9,7 +9,7 @@ import zlib
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 from .data_keys import ANONYMOUS, parse_key
-from .releases import History, make_empty_history
+from .releases import History, complete_history, make_empty_history
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -83,10 +83,10 @@ class Placement(TypedDict):
     - ``jobs``: the services that need no running container.
     - ``stateful``: the services that can write to a volume or a folder.
     - ``fleet_socket``: those that have it in place of Docker's socket.
+    - ``separate_data``: those that the inventory lists so.
     - ``data``: by the keys of `ProjectRecord.data`.
     - ``behind``: the hosts of each service that a run has skipped.
-    - ``abandoned``: the hosts that each service with data has left while they were away. They may still run
-      it.
+    - ``abandoned``: the hosts that each service has left while they were away. They may still run it.
     """
 
     serial: int
@@ -95,6 +95,7 @@ class Placement(TypedDict):
     jobs: list[str]
     stateful: list[str]
     fleet_socket: list[str]
+    separate_data: list[str]
     is_down: bool
     data: dict[str, DataPlace]
     behind: dict[str, list[str]]
@@ -211,6 +212,7 @@ def make_empty_record() -> ProjectRecord:
         jobs=[],
         stateful=[],
         fleet_socket=[],
+        separate_data=[],
         is_down=False,
         data={},
         behind={},
@@ -251,7 +253,7 @@ def complete_record(saved: Any) -> ProjectRecord:
     empty = make_empty_record()
     record: ProjectRecord = _complete_fields(saved, empty)
     record["placement"] = _complete_fields(record["placement"], empty["placement"])
-    record["history"] = _complete_fields(record["history"], empty["history"])
+    record["history"] = complete_history(_complete_fields(record["history"], empty["history"]))
     record["version"] = FORMAT_VERSION
     return record
 
@@ -316,6 +318,8 @@ def find_misplacements(
         if host not in hosts:
             if any(c.is_running and (c.has_volume or service in placement["stateful"]) for c in own):
                 yield MISPLACED, service, f"runs here with its own data, and is placed on {', '.join(hosts)}"
+            elif any(c.is_running for c in own) and host in placement["abandoned"].get(service, ()):
+                yield MISPLACED, service, f"still runs here, and is placed on {', '.join(hosts)}"
         elif not (
             placement["is_down"]
             or service in placement["jobs"]

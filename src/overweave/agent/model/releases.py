@@ -5,10 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypedDict
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
 KEPT_RELEASES = 3
 TAG_REPOSITORY = "overweave-releases"
+UP, ROLLBACK, DRAIN, UNDRAIN, FAIL_OVER, UNDO = "up", "rollback", "drain", "undrain", "fail-over", "undo"
+"""The kinds of change."""
 
 
 class Version(TypedDict):
@@ -16,6 +18,7 @@ class Version(TypedDict):
 
     - ``snapshot``: the number under which its hosts have saved their files.
     - ``settings``, ``files``: digests of its definition, and of what it has mounted.
+    - ``sources``: a digest of the user's files that it only reads; "" in format 1.
     - ``images``: their `HostImage.content` for each architecture. Its own is under "", and a volume's under
       that image's name.
     - ``names``: the names of all images that the project used then.
@@ -25,6 +28,7 @@ class Version(TypedDict):
     snapshot: int
     settings: str
     files: str
+    sources: str
     images: dict[str, list[str]]
     names: list[str]
     hosts: list[str]
@@ -41,7 +45,10 @@ class HostVersion(TypedDict):
 
 
 class Release(TypedDict):
-    """The result of an `up` that has changed some service. ``changes`` says what changed in each."""
+    """The result of an `up` that has changed some service. ``changes`` says what changed in each.
+
+    ``before`` is the number of the release that ran before it; 0 for none.
+    """
 
     number: int
     time: float
@@ -49,27 +56,108 @@ class Release(TypedDict):
     commit: str
     changes: dict[str, str]
     versions: dict[str, Version]
+    before: int
+    is_rolled_back: bool
+
+
+class Attempt(TypedDict):
+    """A change that has begun on a service, as far as it takes to finish or undo it.
+
+    - ``host``: the one that is drained, taken back or lost.
+    - ``release``: where a rollback of the whole project leads; else 0.
+    - ``answers``: the options that the user has given for the service's data.
+    - ``former``: the hosts that the service had when it was last whole.
+    """
+
+    kind: str
+    host: str
+    release: int
+    answers: list[str]
+    former: list[str]
 
 
 class History(TypedDict):
-    """Each host has a copy, and the highest ``serial`` wins.
+    """Each host has a copy, and the highest ``serial`` wins, then the last ``written``.
 
     - ``releases``: those that are kept, the oldest first. There are at most ``limit``.
     - ``current``: the number of the last one that was deployed or returned to.
     - ``running``: each service's version after the last run that has ended well.
-    - ``unfinished``: the services that a later run has begun to change.
+    - ``unfinished``: the services that a later run has begun to change, and ``attempts`` those runs.
+    - ``has_returned``: the last run that has ended well took a kept release, and not the user's files.
     """
 
     serial: int
+    written: float
     limit: int
     releases: list[Release]
     current: int
     running: dict[str, Version]
     unfinished: list[str]
+    attempts: dict[str, Attempt]
+    has_returned: bool
 
 
 def make_empty_history() -> History:
-    return History(serial=0, limit=KEPT_RELEASES, releases=[], current=0, running={}, unfinished=[])
+    return History(
+        serial=0,
+        written=0,
+        limit=KEPT_RELEASES,
+        releases=[],
+        current=0,
+        running={},
+        unfinished=[],
+        attempts={},
+        has_returned=False,
+    )
+
+
+def complete_history(history: History) -> History:
+    """Give the releases and versions of a saved history the fields that format 1 lacks, and return it."""
+    for version in list_versions(history):
+        version.setdefault("sources", "")
+    for index, release in enumerate(history["releases"]):
+        if "before" not in dict(release):
+            release["before"] = _infer_predecessor(release, history["releases"][:index])
+    chain = {release["number"] for release in list_lineage(history)}
+    for release in history["releases"]:
+        release.setdefault("is_rolled_back", release["number"] not in chain)
+    return history
+
+
+def _infer_predecessor(release: Release, earlier: list[Release]) -> int:
+    """Return the newest of the earlier releases from which a release's changes lead to it, or else the
+    newest."""
+    fitting = [
+        r for r in earlier if compare_versions(r["versions"], release["versions"]) == release["changes"]
+    ]
+    return max((other["number"] for other in fitting or earlier), default=0)
+
+
+def list_lineage(history: History) -> list[Release]:
+    """Return the current release, the one that ran before it, and so on, as far as they are kept."""
+    remaining = {release["number"]: release for release in history["releases"]}
+    lineage, number = [], history["current"]
+    while number in remaining:
+        lineage.append(remaining.pop(number))
+        number = lineage[-1]["before"]
+    return lineage
+
+
+def describe_change(before: Version | None, after: Version | None) -> str:
+    """Return what differs between two versions of a service; "" for nothing."""
+    if not (before and after):
+        return "new" if after else "removed" if before else ""
+    differences = {
+        "image": before["images"] != after["images"],
+        "settings": before["settings"] != after["settings"],
+        "files": before["files"] != after["files"],
+    }
+    return ", ".join(word for word, differs in differences.items() if differs)
+
+
+def compare_versions(before: Mapping[str, Version], after: Mapping[str, Version]) -> dict[str, str]:
+    changes = {name: describe_change(before.get(name), after.get(name)) for name in sorted({*before, *after})}
+    return {name: change for name, change in changes.items() if change}
 
 
 def list_versions(history: History) -> list[Version]:

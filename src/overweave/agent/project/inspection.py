@@ -151,6 +151,8 @@ def inspect_project(
             if not _adopt_mount(project, key, mount):
                 conflicts.append((service, mount.get("Name") or mount["Source"], mount["Destination"]))
     signatures = _UserFiles(record)
+    # The files mount these again, as after the rollback of a renamed volume.
+    revived = data.keys() - {key for key, place in record["placement"]["data"].items() if place["hosts"]}
     states = {
         key: inspect_data(
             project,
@@ -158,7 +160,10 @@ def inspect_project(
             data.get(key, WRITABLE),
             signatures if key in data else None,
             # That reads the folders of the whole copy.
-            checks_seal=record["data"].get(key) != LEFT or key in expected or is_anonymous(key),
+            checks_seal=record["data"].get(key) != LEFT
+            or key in expected
+            or is_anonymous(key)
+            or key in revived,
         )
         for key in sorted({*data, *list_data_keys(project)})
     }

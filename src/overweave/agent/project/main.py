@@ -19,13 +19,15 @@ from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
 from .image_copies import describe_image, find_image, receive_image, send_image
 from .images import build_images, pull_image
 from .inspection import inspect_project, read_history, survey_projects
+from .kept_files import inspect_releases, receive_snapshot
 from .one_offs import find_release_image, list_one_offs, remove_one_offs, run_service
 from .project import HostProject, create_root, lock_records
 from .records import mark_host, read_drain, update_record
 from .releases import update_history
 from .replacement import settle_updates
+from .restore import restore_backup
 from .saved_contents import replace_links
-from .scratch import verify_files
+from .scratch import resolve_files, verify_files
 from .services import remove_secrets, remove_services, remove_volumes, start_services, stop_services
 from .snapshots import read_snapshot, save_snapshot, send_saved_files
 from .waiting import await_services
@@ -46,6 +48,8 @@ UNLOCKED: tuple[Any, ...] = (
     read_history,
     read_drain,
     read_snapshot,
+    inspect_releases,
+    resolve_files,
     send_saved_files,
     send_container_files,
     receive_container_files,
@@ -78,6 +82,8 @@ WRITING: tuple[Any, ...] = (
     remove_volumes,
     settle_updates,
     save_snapshot,
+    receive_snapshot,
+    restore_backup,
     update_history,
     mark_host,
     remove_secrets,

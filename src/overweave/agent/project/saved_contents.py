@@ -9,12 +9,16 @@ import contextlib
 import fcntl
 import hashlib
 import os
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.placement import STATE_FOLDER
 
 from .frames import CHUNK_BYTES, NOTE, send_frame
 from .origins import read_signature
 from .project import HostProject, run_program
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 FICLONE = 0x40049409
 CONTENTS_FOLDER, NO_LINKS_MARK = "files", "no-links"
@@ -53,6 +57,14 @@ class ContentStore:
             with contextlib.suppress(OSError):
                 os.unlink(copy)
             raise
+        self._pending.add(signature)
+        return signature
+
+    def add_chunks(self, chunks: Iterable[bytes]) -> str:
+        """Store a stream, and return its digest."""
+        with open(copy := f"{self._folder}/new", "wb") as file:
+            file.writelines(chunks)
+        os.replace(copy, f"{self._folder}/{(signature := read_signature(copy))}.new")
         self._pending.add(signature)
         return signature
 

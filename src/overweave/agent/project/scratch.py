@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 from typing import TYPE_CHECKING
 
@@ -22,14 +23,17 @@ if TYPE_CHECKING:
 
 
 @contextlib.contextmanager
-def receive_scratch_files(rows: Mapping[str, FileRow], scopes: dict[str, str]) -> Iterator[None]:
+def receive_scratch_files(
+    rows: Mapping[str, FileRow], scopes: dict[str, str], top: str = SCRATCH_FOLDER
+) -> Iterator[None]:
     files = decode_wanted_files(rows)
-    shutil.rmtree(SCRATCH_FOLDER, ignore_errors=True)
+    shutil.rmtree(top, ignore_errors=True)
+    os.mkdir(top, 0o700)
     try:
         apply_actions({}, files, scopes, choose_actions({}, files, scopes))
         yield
     finally:
-        shutil.rmtree(SCRATCH_FOLDER, ignore_errors=True)
+        shutil.rmtree(top, ignore_errors=True)
 
 
 def verify_files(
@@ -45,3 +49,13 @@ def verify_files(
         found = run_program("Compose refuses the project", *command, folder=folder).split()
     if set(found) != set(services):
         raise Failure(f"Compose would run {', '.join(sorted(found))} here, and not {', '.join(services)}")
+
+
+def resolve_files(
+    project: HostProject, rows: Mapping[str, FileRow], scopes: dict[str, str], top: str, folder: str
+) -> str:
+    """Return the files as Compose resolves them, in JSON. They lie below the new folder ``top`` meanwhile.
+    Their services may refer to others that they lack."""
+    with receive_scratch_files(rows, scopes, top):
+        command = ("docker", "compose", "config", "--format=json", "--no-consistency")
+        return run_program("Compose refuses the project", *command, folder=folder)

@@ -55,8 +55,16 @@ def save_snapshot(
     for path in sorted(project.manifest, key=lambda path: is_within(path, project.record["folder"])):
         with contextlib.suppress(FileNotFoundError, NotADirectoryError):
             if saved := _save_file(project, path, list_scopes(path, mounted), store):
-                files[_relate_path(project, path)] = saved
+                files[relate_path(project, path)] = saved
     store.commit()
+    return write_snapshot(project, number, services, files)
+
+
+def write_snapshot(
+    project: HostProject, number: int, services: Mapping[str, Sequence[str]], files: Mapping[str, SavedFile]
+) -> dict[str, HostVersion]:
+    """Save the list of files whose contents are stored, and describe the services that have been started."""
+    started = project.record["started"]
     snapshot = Snapshot(folder=project.record["folder"], services=sorted(services), files={**files})
     write_durably(f"{locate_releases(project)}/{number}.json", snapshot)
     return {
@@ -64,7 +72,7 @@ def save_snapshot(
     }
 
 
-def _relate_path(project: HostProject, path: str) -> str:
+def relate_path(project: HostProject, path: str) -> str:
     """Return the path in the project from which a file was shipped."""
     pins = sorted(project.record["pins"].items(), key=lambda pin: -len(pin[1]))
     for source, target in pins:

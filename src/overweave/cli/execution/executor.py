@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import inspect
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, NoReturn
 
@@ -90,6 +90,7 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
         read_only: bool = False,
         section: Section = Section.OTHERS,
         featured: int = 0,
+        groups: Sequence[str] = (),
         **kwargs: Any,
     ) -> None:
         default = getattr(inspect.signature(body).parameters.get("options"), "default", None)
@@ -97,6 +98,11 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
         # Runbooks for earlier versions say `only_looks`.
         self.read_only = kwargs.pop("only_looks", read_only)
         self.section, self.featured = section, featured
+        parameters = inspect.signature(body).parameters
+        self.groups = {name: parameters[name].default for name in groups}
+        members = (entry for group in self.groups.values() for entry in group._asdict().items())
+        if lists := [name for name, default in members if default == ()]:
+            kwargs["iterable"] = [*kwargs.get("iterable", ()), *lists]
         kwargs.setdefault("name", Collection().transform(body.__name__))
         super().__init__(body, *args, **kwargs)
         named = {name.replace("_", "-") for name in self.argspec(body).parameters}
@@ -105,13 +111,19 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
 
     def argspec(self, body: Callable[..., Any]) -> inspect.Signature:
         """Return the signature from which Invoke builds the task's flags, with the parameter ``options``
-        expanded into the shared options that it names."""
+        expanded into the shared options that it names, and each group into its fields."""
         signature: inspect.Signature = super().argspec(body)
         parameters: list[inspect.Parameter] = []
         for parameter in signature.parameters.values():
             if self.shared and parameter.name == "options":
                 defaults = {name: getattr(self.shared, name) for name in self.shared.names}
                 parameters += (parameter.replace(name=name, default=it) for name, it in defaults.items())
+            elif group := self.groups.get(parameter.name):
+                # Invoke takes the type of a list's default for that of its entries.
+                parameters += (
+                    parameter.replace(name=name, default=None if it == () else it)
+                    for name, it in group._asdict().items()
+                )
             else:
                 parameters.append(parameter)
         return signature.replace(parameters=parameters)
@@ -183,6 +195,13 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
         if self._is_dry_run(c):
             self._refuse_without_dry_run(c)
             call.arguments["dry_run"] = True
+        for name, group in self.groups.items():
+            given = {field: call.arguments.pop(field, None) for field in group._fields}
+            call.arguments[name] = group._replace(
+                **{f: value for f, value in given.items() if value is not None}
+            )
+        if self.groups and not self.shared:
+            return super().__call__(c, **call.arguments)
         if not self.shared:
             return super().__call__(c, *call.args, **call.kwargs)
         shared_values = {
@@ -225,6 +244,7 @@ def cluster_task(*args: Any, **kwargs: Any) -> Callable[..., Any]:
     - ``section``: the heading under which ``--list`` shows the task.
     - ``featured``: if not 0, the task's position under that heading in the short list that a bare `fab`
       prints.
+    - ``groups``: the parameters whose default is a named tuple. Each of its fields becomes an option.
     - ``read_only``: the task changes nothing, so it may run under Fabric's ``--dry``.
 
     Options get no automatic short flags, which would hide Fabric's own, such as -i for a key.

@@ -1,21 +1,19 @@
-"""The steps of the runbooks for hosts that are no tasks: a reboot, and the checks and restore of a
-fail-over."""
+"""The steps of the runbooks for hosts that are no tasks: a reboot, and a command that reads a file."""
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import replace
-from pathlib import Path
 
 from overweave.core.command import change_script, query
-from overweave.core.errors import Interrupted, OverweaveError, Refused, UsageError
+from overweave.core.errors import Interrupted, OverweaveError, UsageError
 from overweave.core.model import Host
 from overweave.core.parallel import CancelFlag
 from overweave.core.protocols import Activity
 from overweave.core.waiting import SystemClock, wait_until
-from overweave.overlay.gather import await_engines, gather_facts
+from overweave.overlay.gather import await_engines
 from overweave.overlay.session import connect
 from overweave.projects.daily.console import run_in_container
+from overweave.projects.data.backups import require_backup as require_backup
 
 from .executor import FleetContext
 from .options import CHANGING, HOSTS
@@ -75,36 +73,6 @@ def reboot_host(
     )
     with start_run(c, replace(HOSTS, inventory=inventory)) as run:
         await_engines(run.session, REJOIN_SECONDS)
-
-
-def require_lost_service(c: FleetContext, host: str, service: str, inventory: str | None = None) -> None:
-    """Raise `Refused` unless a service is placed on a host, and that host does not answer."""
-    name = _require_host(c, inventory, host).name
-    with start_run(c, replace(HOSTS, inventory=inventory), skip_unreachable=True) as run:
-        placements = run.gather(gather_facts).placements
-        if name not in run.session.require_remaining_hosts().names:
-            raise Refused(
-                "the host answers, so its data is not lost",
-                host=name,
-                hint=f"`overweave drain {shlex.quote(name)} --move-data` moves its services with their data",
-            )
-    project, _, service = service.rpartition("/")
-    if not any(
-        name in p["services"].get(service, ()) for key, p in placements.items() if project in ("", key)
-    ):
-        raise Refused(
-            f"no service {service} is placed here",
-            host=name,
-            hint="see `overweave ps`; if it has failed over already, go on with a later step",
-        )
-
-
-def require_backup(file: str, command: str) -> None:
-    """Raise `UsageError` unless there is a backup, and a command that restores it."""
-    if not Path(file).is_file():
-        raise UsageError(f"the backup {file} is no file", hint="name a file on this machine")
-    if not command:
-        raise UsageError("no command restores the backup", hint="as in --restore 'psql -U postgres'")
 
 
 def feed_service(

@@ -57,7 +57,7 @@ class _Choice(NamedTuple):
     name: str
 
 
-def choose_sources(fleet: Fleet, selection: Selection) -> list[ComposeSource]:
+def choose_sources(fleet: Fleet, selection: Selection, *, warns: bool = True) -> list[ComposeSource]:
     """Return the projects that a command means, each once, with its name, env files and profiles.
 
     They are those of --compose, else the inventory's, else that of the current folder. A file that the
@@ -73,7 +73,7 @@ def choose_sources(fleet: Fleet, selection: Selection) -> list[ComposeSource]:
                 f"the inventory has no project {name}, and its `env_files:` are meant for {naming.usual}",
                 hint=f"give {name} its own with `--env-file FILE`, or share them with `{options}`",
             )
-        if selection.name and naming.usual != name and naming.source in fleet.compose:
+        if warns and selection.name and naming.usual != name and naming.source in fleet.compose:
             # It may be a typo.
             Progress()("", f"warning: the inventory has no project {name}; taking {_format_files(naming)}")
         if naming.source not in fleet.compose:

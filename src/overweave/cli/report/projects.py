@@ -161,6 +161,9 @@ def _render_notes(project: ProjectPlan) -> list[RenderableType]:
         lines.append(
             Text(to_safe_text(f"variables that change in {project.name}: {', '.join(project.variables)}"))
         )
+    if project.attachments:
+        files = ", ".join(project.attachments)
+        lines.append(Text(to_safe_text(f"secrets and configs that change in {project.name}: {files}")))
     if project.changes and any(state.containers for state in project.states.values()):
         lines += render_outcomes({project.name: project.outcomes}, "to be ")
     lines += _render_strategies(project)
@@ -215,6 +218,7 @@ def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
                 for found in project.files
             ],
             "changed_variables": project.variables,
+            "changed_secrets": project.attachments,
             "last_deployed": project.last_deployed,
         }
         for project in projects

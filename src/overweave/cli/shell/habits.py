@@ -7,12 +7,13 @@ from collections.abc import Collection, Container, Iterator, Sequence
 from itertools import takewhile
 
 from overweave.core.errors import UsageError
+from overweave.core.names import ALL_SERVICES
 
 HELP_FLAGS = ("-h", "--help")
 OUTPUT_FLAGS = ("-q", "--quiet", "-v", "--verbose", "--no-color")
 SHORT_NAMES = {name: f"{name}-overlay" for name in ("deploy", "destroy", "validate", "plan")}
 JSON_FLAG = "--json"
-MOVE_FLAG, ALL_SERVICES = "--move-data", "*"
+MOVE_FLAG = "--move-data"
 """The option is for all services unless one follows it."""
 SSH_FLAGS = ("-H", "-i", "-S")
 """Fabric's own options. After a task that still needs an argument, Invoke would take them for it."""

@@ -271,20 +271,29 @@ def _build_wanted_settings(facts: FleetFacts, *, leaves_tunnel: bool = False) ->
     }
 
 
+def plan_monitor_program_update(facts: FleetFacts) -> Plan:
+    """Plan to give the installed monitors this build's program, and nothing else."""
+    steps = (_make_update_step(facts, name, found) for name, found in _get_installed_settings(facts).items())
+    return make_plan(Stage("monitors", tuple(step for step in steps if step and PROGRAM in step.files)))
+
+
 def _plan_settings_update(facts: FleetFacts, wanted: Mapping[str, ProbeSettings]) -> Plan:
     """Plan to write new settings to the installed monitors. Each keeps its options, and a stopped one is not
     started."""
-    steps = []
-    for name, settings in wanted.items():
-        installed = facts.hosts[name].monitor
-        if (options := installed.options) and settings != installed.settings:
-            host_address = settings.local_host.address or settings.local_host.inner_address
-            address = host_address if options.address == OWN_ADDRESS else options.address
-            run_step = _make_run_monitor_step(name, options, installed, settings, address)
-            steps.append(
-                replace(run_step, why=CHANGE_REASONS[CONFIG], starts=run_step.starts and installed.runs)
-            )
-    return make_plan(Stage("monitors", tuple(steps)))
+    changed = {name: found for name, found in wanted.items() if found != facts.hosts[name].monitor.settings}
+    steps = (_make_update_step(facts, name, settings) for name, settings in changed.items())
+    return make_plan(Stage("monitors", tuple(replace(s, why=CHANGE_REASONS[CONFIG]) for s in steps if s)))
+
+
+def _make_update_step(facts: FleetFacts, host: str, settings: ProbeSettings) -> RunMonitor | None:
+    """Return the step that writes an installed monitor's files anew; None if its options are unknown."""
+    installed = facts.hosts[host].monitor
+    if not (options := installed.options):
+        return None
+    host_address = settings.local_host.address or settings.local_host.inner_address
+    address = host_address if options.address == OWN_ADDRESS else options.address
+    step = _make_run_monitor_step(host, options, installed, settings, address)
+    return replace(step, starts=step.starts and installed.runs)
 
 
 def _make_run_monitor_step(

@@ -16,6 +16,7 @@ from overweave.agent.model.placement import (
     describe_damage,
     find_misplacements,
 )
+from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN
 from overweave.core.command import query
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     from overweave.projects.planning.plan import ProjectPlan
     from overweave.projects.survey.facts import States
 
+CHANGE_NAMES = {ROLLBACK: "a rollback", DRAIN: "a drain", UNDRAIN: "the return", FAIL_OVER: "a fail-over"}
 HAS_RECORDS = query("test", "-d", STATE_FOLDER)
 
 
@@ -60,13 +62,13 @@ def check_placements(
                 fix = (
                     f"`docker rm -f {strays}` there, which keeps its volumes"
                     if check == MISPLACED
-                    else _advise_start(name, service, placement)
+                    else _advise_start(name, service, states)
                 )
                 findings.append(_make_error(check, name, service, problem, fix, host))
         if placement["serial"]:
             findings += _find_unfinished(name, states, ignored)
             findings += _warn_of_failures(name, states)
-            findings += _warn_of_skipped_hosts(name, placement)
+            findings += _warn_of_skipped_hosts(name, placement, states)
             findings += (_warn_of_images(name, *entry) for entry in find_differing_replicas(states).items())
         expected = {} if placement["is_down"] else placement["services"]
         lost = [
@@ -97,19 +99,15 @@ def confirm_outcomes(session: Session, project: ProjectPlan) -> Outcomes:
     """Return what an applied plan has done to the services. One that kept its containers is unchanged, as
     after a pull or a build that gave the same image."""
     from overweave.projects.planning.outcomes import OUTCOMES, UNCHANGED
-    from overweave.projects.survey.facts import survey_fleet
+    from overweave.projects.survey.facts import list_service_ids, survey_fleet
 
     outcomes = {outcome: [*project.outcomes.get(outcome, ())] for outcome in OUTCOMES}
     states = survey_fleet(session)[0].get(project.name, {}) if outcomes["updated"] else {}
     for name in [*outcomes["updated"]] if states else ():
-        if _list_ids(states, name) == _list_ids(project.states, name):
+        if list_service_ids(states, name) == list_service_ids(project.states, name):
             outcomes["updated"].remove(name)
             outcomes[UNCHANGED].append(name)
     return {outcome: names for outcome, names in outcomes.items() if names}
-
-
-def _list_ids(states: States, service: str) -> set[str]:
-    return {container.id for state in states.values() for container in state.list_containers(service)}
 
 
 def _find_damage(project: str, states: States) -> Iterator[Finding]:
@@ -126,17 +124,21 @@ def _find_damage(project: str, states: States) -> Iterator[Finding]:
 
 
 def _find_unfinished(project: str, states: States, ignored: Container[tuple[str, str]]) -> Iterator[Finding]:
-    from overweave.projects.releases.history import find_history
+    from overweave.projects.releases.advice import advise_on_unfinished
+    from overweave.projects.releases.history import find_history, get_attempt
 
     history = find_history(states)
     begun = {*history["unfinished"], *(name for state in states.values() for name in state.record["journal"])}
+    if any(state.record["placement"]["is_down"] for state in states.values()):
+        return
     names = sorted(name for name in begun if (project, name) not in ignored)
-    if names and not any(state.record["placement"]["is_down"] for state in states.values()):
+    for kind, own in group_by_key((get_attempt(history, name)["kind"], name) for name in names).items():
+        change = CHANGE_NAMES.get(kind, "an update")
         yield error(
             "placement.unfinished",
-            to_safe_line(f"an update of {', '.join(names)} in project {project} is half done", 500),
+            to_safe_line(f"{change} of {', '.join(own)} in project {project} is half done", 500),
             matters="the hosts may run different versions",
-            fix=f"`overweave up` finishes it; `overweave rollback -p {quote(project)}` undoes it",
+            fix=to_safe_line(advise_on_unfinished(project, history, own), 1000),
         )
 
 
@@ -156,7 +158,10 @@ def _warn_of_failures(project: str, states: States) -> Iterator[Finding]:
                 )
 
 
-def _warn_of_skipped_hosts(project: str, placement: Placement) -> Iterator[Finding]:
+def _warn_of_skipped_hosts(project: str, placement: Placement, states: States) -> Iterator[Finding]:
+    from overweave.projects.releases.advice import advise_on_catching_up
+    from overweave.projects.releases.history import find_history
+
     behind = {} if placement["is_down"] else placement["behind"]
     for host, names in group_by_key((host, name) for name, hosts in behind.items() for host in hosts).items():
         yield warning(
@@ -165,7 +170,7 @@ def _warn_of_skipped_hosts(project: str, placement: Placement) -> Iterator[Findi
                 f"{host} is behind with {', '.join(names)} of project {project}: an update has skipped it",
                 500,
             ),
-            fix="`overweave up`, when it answers",
+            fix=f"`{advise_on_catching_up(project, find_history(states))}`, when it answers",
         )
 
 
@@ -179,14 +184,20 @@ def _warn_of_images(project: str, service: str, hosts: dict[str, list[str]]) -> 
     )
 
 
-def _advise_start(project: str, service: str, placement: Placement) -> str:
-    for place in placement["data"].values():
+def _advise_start(project: str, service: str, states: States) -> str:
+    from overweave.projects.releases.advice import advise_on_unfinished
+    from overweave.projects.releases.history import find_history
+    from overweave.projects.survey.facts import find_placement
+
+    history = find_history(states)
+    if service in history["attempts"]:
+        return to_safe_line(advise_on_unfinished(project, history, [service]), 1000)
+    for place in find_placement(states)["data"].values():
         is_moving = place["next"] and place["hosts"] and not {*place["next"]} & {*place["hosts"]}
         if is_moving and any(name == service for name, _ in place["mounts"]):
             return (
                 f"its move is unfinished: `overweave up --move-data {quote(service)}` finishes it, and "
-                f"goes back "
-                f"with `--place {quote(service)}={','.join(place['hosts'])}`"
+                f"goes back with `--place {quote(service)}={','.join(place['hosts'])}`"
             )
     return f"`overweave up` starts it; `overweave logs -p {quote(project)} {quote(service)}` has its log"
 

@@ -24,10 +24,17 @@ FOUND_BY_STATE = {State.OUTDATED: Found.OUTDATED, State.CHANGED: Found.CHANGED}
 
 
 class Namesake(NamedTuple):
-    """Another project that looks like this one, and those of its services that have data."""
+    """Another project that looks like this one, and those of its services that have data. If the two are
+    meant to run side by side, only the ``shared`` keys matter, which lead to the same place in both."""
 
     project: str
     services: Collection[str]
+    shared: Collection[str] | None = None
+
+    def has_data_at(self, key: str, storage: Storage) -> bool:
+        return bool(storage.writers.intersection(self.services)) and (
+            self.shared is None or key in self.shared
+        )
 
 
 @frozen
@@ -135,9 +142,15 @@ class CaseFinder:
         return [host for host in self._states if any(host in self._hosts[name] for name in services)]
 
     def list_kept_holders(self, key: str, services: Collection[str]) -> list[str]:
-        """Return the skipped hosts on which the services go on with their own copy of some data."""
-        holders = self._places[key]["hosts"] if key in self._places else ()
-        return [host for host in holders if any(host in self._kept.get(name, ()) for name in services)]
+        """Return the hosts whose copy of some data stays in use without this run: skipped hosts of the
+        services, and those of unselected services that mount it."""
+
+        def is_kept(host: str) -> bool:
+            users = self._states[host].get_data(key).users if host in self._states else ()
+            is_skipped = any(host in self._kept.get(name, ()) for name in services)
+            return is_skipped or any(user.service in self._bundle.unselected for user in users)
+
+        return list(filter(is_kept, self._places[key]["hosts"] if key in self._places else ()))
 
     def _find_copies(self, key: str, *, is_writable: bool = True) -> dict[str, Copy]:
         copies = find_copies(self._states, key, self._places[key], is_writable=is_writable)
@@ -153,7 +166,7 @@ class CaseFinder:
         """Return the case of data that its services have had under the same key, or have not had at all."""
         storage, place = self.storage[key], self._places[key]
         namesake = self._namesake
-        other = [namesake.project] if namesake and storage.writers.intersection(namesake.services) else []
+        other = [namesake.project] if namesake and namesake.has_data_at(key, storage) else []
         # A volume with a fixed name may be the other project's, too.
         if not place["hosts"] and not other:
             place["hosts"] = find_unused_copies(self._states, key)
@@ -173,7 +186,7 @@ class CaseFinder:
 
     def _list_undeclared_volumes(self, namesake: Namesake) -> Iterator[Case]:
         """Yield the cases of a namesake's services for which only the image can have declared a volume."""
-        for name in namesake.services:
+        for name in namesake.services if namesake.shared is None else ():
             if not any(name in storage.writers for storage in self.storage.values()):
                 arriving = [Copy(host, State.NOTHING) for host in self._hosts[name]]
                 yield Case(
@@ -261,8 +274,8 @@ class CaseFinder:
         for key, storage in self._bundle.storage.items():
             for host in self.list_wanted_hosts(storage.writers):
                 state = self._states[host]
-                former = {user.service for user in state.get_data(key).users if user.can_write} - known
-                new = tuple(sorted(name for name in storage.writers if not state.list_containers(name)))
+                present = {user.service for user in state.get_data(key).users if user.can_write}
+                former, new = present - known, tuple(sorted(storage.writers - present))
                 if former and new and state.get_data(key).has_data:
                     holders = [Copy(host, State.VALID)]
                     yield Case(Situation.RENAMED_SERVICE, new, key, key, holders, other=sorted(former))

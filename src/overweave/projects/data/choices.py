@@ -14,13 +14,15 @@ from .rules import Answer
 class Choices:
     """``services`` has those for which each answer is given. The paths are relative to the project.
 
-    ``prefix`` comes before a service in an option, if the run has several projects.
+    ``prefix`` comes before a service in an option, if the run has several projects. Only a run that
+    ``has_files`` reads the user's Compose files.
     """
 
     services: Mapping[Answer, Collection[str]] = field(default_factory=dict)
     replaced_paths: Sequence[str] = ()
     deleted_paths: Sequence[str] = ()
     prefix: str = ""
+    has_files: bool = True
 
     def list_answers(self, services: Iterable[str]) -> set[Answer]:
         """Return the answers for data that these services share."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from overweave.agent.model.data_keys import (
     PATH,
@@ -15,8 +15,11 @@ from overweave.projects.survey.facts import States, find_placement
 from .cases import Namesake
 
 
-def find_namesake(bundle: Bundle, others: Mapping[str, States]) -> Namesake | None:
-    """Return the first project that has most services in common with this one, and data in some of those."""
+def find_namesake(
+    bundle: Bundle, others: Mapping[str, States], beside: Collection[str] = ()
+) -> Namesake | None:
+    """Return the first project that has most services in common with this one, and data in some of those. One
+    that it is meant to run ``beside`` counts only if both have the same volume or path of the host."""
     for project, states in others.items():
         placement = find_placement(states)
         containers = [container for state in states.values() for container in state.containers]
@@ -31,8 +34,14 @@ def find_namesake(bundle: Bundle, others: Mapping[str, States]) -> Namesake | No
             is_seen = any(state.record["details"].get(key, {}).get("had_data") for state in states.values())
             if place["hosts"] and (is_seen or parse_key(key).kind != PATH or is_host_path(key)):
                 images |= {name: place["image"] for name, _ in place["mounts"][:1]}
-        if same := [name for name in images if _has_image(bundle, name, images[name], project)]:
-            return Namesake(project, sorted(same))
+        same = sorted(name for name in images if _has_image(bundle, name, images[name], project))
+        shared = [
+            k for k in bundle.storage.keys() & placement["data"] if parse_key(k).volume or is_host_path(k)
+        ]
+        if same and project not in beside:
+            return Namesake(project, same)
+        if same and shared:
+            return Namesake(project, same, shared)
     return None
 
 

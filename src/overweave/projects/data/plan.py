@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from copy import deepcopy
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from overweave.agent.model.placement import LEFT, is_anonymous, make_volume_name
@@ -95,7 +95,11 @@ def plan_data(
         answers = () if is_idle else choices.list_answers(case.services)
         decisions.append((case, {} if is_settled else case.decide(answers)))
     refused = (case for case, actions in decisions if actions is None)
-    raise_refusals([*_list_conflicts(states, choices), *make_refusals(refused, choices, places)])
+    groups = (
+        replace(group, services=tuple(name for name in group.services if name in bundle.services))
+        for group in bundle.summary.groups
+    )
+    raise_refusals([*_list_conflicts(states, choices), *make_refusals(refused, choices, places, groups)])
 
     plan = DataPlan(finder.storage, places)
     for key, place in places.items():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from shlex import quote
 
+from overweave.core.compose import ServiceGroup
 from overweave.core.errors import Refused
 from overweave.core.grouping import group_by_key
 
@@ -32,12 +33,18 @@ COPY_WORDS = {
 }
 
 
-def make_refusals(cases: Iterable[Case], choices: Choices, places: Places) -> Iterator[Refused]:
-    """Yield a refusal for each service with cases that have no answer."""
+def make_refusals(
+    cases: Iterable[Case], choices: Choices, places: Places, groups: Iterable[ServiceGroup] = ()
+) -> Iterator[Refused]:
+    """Yield a refusal for each service with cases that have no answer. The ``groups`` are placed as one."""
+    ties = {name: group.services for group in groups for name in group.services}
     for service, own in group_by_key((case.services[0], case) for case in cases).items():
         lines = dict.fromkeys(line for case in own for line in _describe_case(case, choices, places))
         ways = dict.fromkeys(
-            [*_list_options(service, own, choices), *_list_other_ways(service, choices.qualify(service), own)]
+            [
+                *_list_options(service, own, choices),
+                *_list_other_ways(service, ties.get(service, [service]), own, choices),
+            ]
         )
         yield Refused("\n  ".join(lines), hint="\n  -> ".join(ways))
 
@@ -47,7 +54,7 @@ def _join_hosts(copies: Iterable[Copy]) -> str:
 
 
 def _describe_case(case: Case, choices: Choices, places: Places) -> Iterator[str]:
-    yield _describe_situation(case)
+    yield _describe_situation(case, choices)
     if case.key and places[case.key]["next"]:
         yield f"an earlier run has not finished its move to {', '.join(places[case.key]['next'])}"
     for copy in case.arriving:
@@ -60,7 +67,7 @@ def _describe_case(case: Case, choices: Choices, places: Places) -> Iterator[str
         yield f"it can't move, because {case.obstacle}"
 
 
-def _describe_situation(case: Case) -> str:
+def _describe_situation(case: Case, choices: Choices) -> str:
     services, source = ", ".join(case.services), describe_data(case.source_key)
     subject, targets = f"{source} of {services}", _join_hosts(case.arriving)
     holders = _join_hosts(copy for copy in case.holders if copy.state is not State.EMPTY)
@@ -92,8 +99,8 @@ def _describe_situation(case: Case) -> str:
         case _:
             former = ", ".join(case.other)
             return (
-                f"{services} would write to {source} on {holders} beside {former}, which the files "
-                f"no longer have"
+                f"{services} would write to {source} on {holders} beside {former}, which "
+                f"{'the files no longer have' if choices.has_files else 'that release does not have'}"
             )
 
 
@@ -121,14 +128,21 @@ def _list_hosts(way: Answer, case: Case, actions: dict[str, Action] | None) -> l
     return [copy.host for copy in case.holders if copy not in case.leaving] or [case.holders[0].host]
 
 
-def _list_other_ways(service: str, word: str, cases: Sequence[Case]) -> Iterator[str]:
-    """Yield the ways on that are no answer. ``word`` names the service in an option."""
+def _list_other_ways(
+    service: str, tied: Sequence[str], cases: Sequence[Case], choices: Choices
+) -> Iterator[str]:
+    """Yield the ways on that are no answer."""
+    word = choices.qualify(service)
+
+    def place_on(hosts: str) -> str:
+        return " ".join(f"--place {choices.qualify(name)}={hosts.replace(' ', '')}" for name in tied)
+
     for case in cases:
         if case.situation is Situation.STAYS_BEHIND:
-            yield f"`--place {word}={_join_hosts(case.holders).replace(' ', '')}` keeps it with its data"
+            yield f"`{place_on(_join_hosts(case.holders))}` keeps it with its data"
         elif case.situation is Situation.SECOND_HOST:
             yield f"`separate_data: [{service}]` in the inventory accepts that for good, as for a cache"
-        elif case.situation in (Situation.RENAMED, Situation.DROPPED):
+        elif case.situation in (Situation.RENAMED, Situation.DROPPED) and choices.has_files:
             yield "or undo the change in the Compose file"
         elif case.situation is Situation.OTHER_PROJECT:
             yield f"`--project {quote(case.other[0])}` updates that project instead"
@@ -140,4 +154,4 @@ def _list_other_ways(service: str, word: str, cases: Sequence[Case]) -> Iterator
             yield "or mount its disk or restore its data there, and run the same command again"
         if case.situation in (Situation.LOST, Situation.AWAY, Situation.OUTDATED):
             for copy in case.spares:
-                yield f"`--place {word}={copy.host} --use-data {word}` takes the outdated copy there"
+                yield f"`{place_on(copy.host)} --use-data {word}` takes the outdated copy there"

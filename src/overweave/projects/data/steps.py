@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from dataclasses import field
+from pathlib import Path
 
 from overweave.agent.model.data_keys import (
     parse_key,
@@ -23,8 +24,10 @@ from overweave.agent.project.data import (
 )
 from overweave.agent.project.frames import ANSWER, NEED
 from overweave.agent.project.records import update_record
+from overweave.agent.project.restore import restore_backup
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
+from overweave.projects.reading.local_files import LocalFile
 from overweave.projects.steps.base import ProjectStep, explain_failure
 from overweave.projects.survey.facts import survey_host
 from overweave.remote.steps.context import StepContext
@@ -93,6 +96,30 @@ class RenewPlace(ProjectStep):
 
     def run(self, context: StepContext) -> None:
         self._call(context, renew_place, key=self.key, sets_aside=self.sets_aside)
+
+
+@frozen
+class RestoreBackup(ProjectStep):
+    """Give a file of this machine to a shell command in a service that nobody can reach. ``keys`` are those
+    of its data."""
+
+    service: str
+    backup: Path
+    command: str = field(repr=False)
+    keys: Sequence[str]
+    seconds: float
+
+    def __str__(self) -> str:
+        return f"start {self.service} without any network, and restore {self.backup}"
+
+    def run(self, context: StepContext) -> None:
+        size = self.backup.stat().st_size
+        with self.project.open(
+            context, self.host, restore_backup, self.service, self.command, size, self.keys, self.seconds
+        ) as request:
+            request.expect(NEED)
+            request.send_streams([LocalFile(self.backup, "").read_chunks()], str(self.backup), size)
+            request.expect(ANSWER)
 
 
 @frozen

@@ -1,28 +1,23 @@
-"""Moves the services of all projects off a host, and back. They come from the releases that the hosts
-keep."""
+"""Chooses where the services of a drained host go, and where they return to. Pure."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field
-from shlex import quote
 
 from overweave.agent.model.placement import Drain
+from overweave.agent.model.releases import DRAIN, UNDRAIN, History
 from overweave.agent.project.records import mark_host
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.overlay.session import Session
-from overweave.projects.change.options import UpOptions
-from overweave.projects.change.up import UpPlan
 from overweave.projects.planning.placement import Wishes
-from overweave.projects.releases.history import Target, find_history
-from overweave.projects.releases.rollback import iter_return_plans, survey_project
-from overweave.projects.releases.stages import plan_first_release
+from overweave.projects.releases.advice import advise_on_unfinished
+from overweave.projects.releases.history import find_history, is_whole
 from overweave.projects.steps.base import ProjectStep
-from overweave.projects.survey.facts import States, find_placement
+from overweave.projects.survey.facts import States, find_placement, require_readable
 from overweave.projects.survey.remote import RemoteProject
-from overweave.remote.steps import Plan, Stage, make_plan
+from overweave.remote.steps import Stage
 from overweave.remote.steps.context import StepContext
 
 
@@ -37,8 +32,8 @@ class MarkHost(ProjectStep):
         self._call(context, mark_host, drain=self.drain)
 
 
-def plan_mark(host: str, drain: Drain | None) -> Plan:
-    return make_plan(Stage("mark", (MarkHost(host, "`up` goes by it", RemoteProject(""), drain),)))
+def plan_mark(host: str, drain: Drain | None) -> Stage:
+    return Stage("mark", (MarkHost(host, "`up` goes by it", RemoteProject(""), drain),))
 
 
 def choose_places(
@@ -52,12 +47,14 @@ def choose_places(
     load = Counter(h for found in placed.values() for hosts in found["services"].values() for h in hosts)
     former = {name: dict(services) for name, services in (earlier["former"] if earlier else {}).items()}
     wishes: dict[str, Wishes] = {}
-    for name, placement in ((name, found) for name, found in placed.items() if not found["is_down"]):
-        services = placement["services"]
-        # An earlier run may have been cut off in the middle of a move.
-        places = {
-            s: services[s] for s in former.get(name, ()) if s in find_history(projects[name])["unfinished"]
-        }
+    for name, states in projects.items():
+        if states[host].damage and states[host].containers:
+            require_readable(name, states)
+        if placed[name]["is_down"]:
+            continue
+        services = placed[name]["services"]
+        cut_off = _list_moving(find_history(states), former.get(name, ()))
+        places = {service: services[service] for service in cut_off if service in services}
         for service in (service for service, hosts in services.items() if host in hosts):
             staying = [other for other in services[service] if other != host]
             free = sorted((other for other in targets if other not in staying), key=lambda other: load[other])
@@ -70,13 +67,15 @@ def choose_places(
     return wishes, Drain(former=former)
 
 
-def choose_former_places(projects: Mapping[str, States], drain: Drain) -> dict[str, Wishes]:
+def choose_former_places(
+    projects: Mapping[str, States], drain: Drain, away: Collection[str]
+) -> dict[str, Wishes]:
     """Return the hosts that the services had before a drain, as far as they still exist."""
     wishes: dict[str, Wishes] = {}
     for name in sorted(drain["former"].keys() & projects.keys()):
         placement, states = find_placement(projects[name]), projects[name]
         places = {
-            service: [host for host in hosts if host in states]
+            service: [h for h in hosts if h in states or (h in away and h in placement["services"][service])]
             for service, hosts in drain["former"][name].items()
             if service in placement["services"] and states.keys() & hosts
         }
@@ -84,27 +83,32 @@ def choose_former_places(projects: Mapping[str, States], drain: Drain) -> dict[s
     return wishes
 
 
-def plan_first_releases(projects: Mapping[str, States], wishes: Mapping[str, Wishes]) -> Plan:
-    """Plan to record a release of the projects that have none. Raises `Refused` for one whose releases don't
-    describe what runs."""
-    stages = []
-    for name, places in wishes.items():
-        history = find_history(projects[name])
-        stages.append(stage := plan_first_release(RemoteProject(name), projects[name]))
-        if {*history["unfinished"]} - places.keys() or not (
-            stage.steps or places.keys() <= history["running"].keys()
-        ):
-            raise Refused(
-                f"the last update of {name} is half done",
-                hint=f"`overweave up` finishes it; `overweave rollback -p {quote(name)}` undoes it",
-            )
-    return make_plan(*stages)
+def _list_moving(history: History, drained: Collection[str]) -> list[str]:
+    """Return those of the ``drained`` services whose move was cut off. Format 1 has no attempts."""
+    return [
+        name
+        for name in history["unfinished"]
+        if name in drained and (name not in history["attempts"] or _is_move(history, name))
+    ]
 
 
-def iter_move_plans(session: Session, wishes: Mapping[str, Wishes], options: UpOptions) -> Iterator[UpPlan]:
-    """Yield the plans that move the services. Each goes by what the hosts have when it is asked for."""
-    for name, places in wishes.items():
-        states = survey_project(session, name, session.fleet.names)
-        history = find_history(states)
-        target = Target(history["current"], history["running"])
-        yield from iter_return_plans(session, name, states, target, options, places)
+def _is_move(history: History, service: str) -> bool:
+    return service in history["attempts"] and history["attempts"][service]["kind"] in (DRAIN, UNDRAIN)
+
+
+def require_whole_release(project: str, states: States, moving: Collection[str], mark: Drain | None) -> None:
+    """Raise `Refused` unless the project's release describes what runs. A move would otherwise bring back an
+    older version, also of a database."""
+    history = find_history(states)
+    cut_off = _list_moving(history, mark["former"].get(project, ()) if mark else ())
+    if updating := [
+        name for name in history["unfinished"] if not (name in cut_off or _is_move(history, name))
+    ]:
+        hint = advise_on_unfinished(project, history, updating)
+        raise Refused(f"the last update of {project} is half done", hint=hint)
+    is_described = {*moving} <= history["running"].keys() if history["running"] else is_whole(states)
+    if not is_described:
+        raise Refused(
+            f"no release of {project} has all the services that are to move",
+            hint=f"`overweave up -p {project} --remove-orphans` records one",
+        )

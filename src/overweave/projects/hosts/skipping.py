@@ -50,11 +50,10 @@ def find_hosts_behind(
 
 
 def find_abandoned_hosts(last: Placement, placed: Hosts, states: States) -> dict[str, list[str]]:
-    """Return the hosts that each service with data has left while they were away, until they are seen without
-    its containers."""
-    writers = {*last["stateful"], *(name for place in last["data"].values() for name, _ in place["mounts"])}
+    """Return the hosts that each service has left while they were away, until they are seen without its
+    containers."""
     abandoned = {}
-    for name in sorted(writers | last["abandoned"].keys()):
+    for name in sorted({*last["services"], *last["abandoned"]}):
         cleared = {host for host, state in states.items() if not state.list_containers(name)}
         earlier = {*last["abandoned"].get(name, ())} - cleared
         missing = {*last["services"].get(name, ())} - states.keys()
@@ -63,9 +62,21 @@ def find_abandoned_hosts(last: Placement, placed: Hosts, states: States) -> dict
     return abandoned
 
 
+def _find_abandoned_data(placement: Placement) -> Hosts:
+    """Return the abandoned hosts of the services with data. Two copies of any other service do no harm."""
+    mounts = (mount for place in placement["data"].values() for mount in place["mounts"])
+    writers = {*placement["stateful"], *(name for name, _ in mounts)}
+    return {name: hosts for name, hosts in placement["abandoned"].items() if name in writers}
+
+
+def list_lost_hosts(placement: Placement) -> set[str]:
+    """Return the hosts that must be shut out, because they may still run an old copy of some data."""
+    return {host for hosts in _find_abandoned_data(placement).values() for host in hosts}
+
+
 def describe_abandonment(last: Placement, placement: Placement, away: Collection[str]) -> Iterator[str]:
-    """Yield a note on each service that this run takes from a host which may still run it."""
-    for name, hosts in placement["abandoned"].items():
+    """Yield a note on each service with data that this run takes from a host which may still run it."""
+    for name, hosts in _find_abandoned_data(placement).items():
         for host in (host for host in hosts if host not in last["abandoned"].get(name, ())):
             if host in away:
                 yield f"{host} is removed from the networks as dead, because it has the old {name}"

@@ -7,7 +7,7 @@ that tag stays, and the service's image gets a second one.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from overweave.agent.model.releases import Version, make_release_tag
@@ -36,6 +36,7 @@ class ImagePlan:
       known.
     - ``moved_tags``: by name, the hosts on which it has meant something that we did not build.
     - ``builds``: what each host may have to build.
+    - ``missing``: the services of a kept release whose image no host has.
     """
 
     tags: dict[str, dict[str, list[str]]]
@@ -44,7 +45,16 @@ class ImagePlan:
     expected: dict[tuple[str, str], str] = field(default_factory=dict)
     moved_tags: dict[str, list[str]] = field(default_factory=dict)
     builds: dict[str, list[Build]] = field(default_factory=dict)
+    missing: set[str] = field(default_factory=set)
     notes: list[str] = field(default_factory=list)
+
+    def require_images(self, starting: Collection[str]) -> None:
+        """Raise `Refused` if a service is to start, and its image is missing."""
+        if names := sorted(self.missing.intersection(starting)):
+            raise Refused(
+                f"no host has the image that {', '.join(names)} had then",
+                hint="check out that release, and run `overweave up`",
+            )
 
     def get_image(self, bundle: Bundle, host: str, service: str) -> str:
         return self.tags[host].get(service, [bundle.services[service].image])[-1]
@@ -64,7 +74,7 @@ class ImagePlanner:
     """``moving`` has the source and the target of each service that moves with its data. ``can_build`` says
     whether a host has all that some builds need. A ``pinned`` service gets the images of that version. A tag
     goes back to one of those if we have built or copied it, or if the run ``moves_tags_back`` after a
-    failure."""
+    failure. The ``refetched`` services take another image if no host has theirs."""
 
     bundle: Bundle
     states: States
@@ -76,6 +86,7 @@ class ImagePlanner:
     now: float
     pinned: Mapping[str, Version] = field(default_factory=dict)
     moves_tags_back: bool = False
+    refetched: Collection[str] = ()
 
     def plan_images(self) -> ImagePlan:
         """Raises `Refused`, and `ComposeError` for a build whose files are missing."""
@@ -133,9 +144,11 @@ class ImagePlanner:
 
     def _plan_image(self, key: Key, needs: Sequence[Need]) -> None:
         if self.pinned and "@" not in key[0]:
-            for need in needs:
-                self._plan_pinned(need, needs)
-            return
+            lacking = [need for need in needs if not self._plan_pinned(need, needs)]
+            self._plan.missing.update(need.service for need in lacking if need.service not in self.refetched)
+            if not (needs := [need for need in lacking if need.service in self.refetched]):
+                return
+            self._plan.notes.append(f"no host has the {key[0]} that {needs[0].service} ran, so it may differ")
         build = self.bundle.builds.get(key[0])
         if build:
             needs = [need._replace(policy=build.policy) for need in needs]
@@ -157,27 +170,29 @@ class ImagePlanner:
             if source and need not in following:
                 self._plan_same_image(need, source)
 
-    def _plan_pinned(self, need: Need, others: Sequence[Need]) -> None:
-        """Give a need's hosts the image of a kept version, and ask no registry."""
-        need = need._replace(policy=PullPolicy("never"))
-        contents = self.pinned[need.service]["images"].get("" if need.runs else need.image, ())
+    def _find_pinned(self, need: Need, contents: Sequence[str]) -> Source | None:
+        """Return a host that has an image with one of these contents, if possible one that needs it."""
         alike = [host for host, state in self.states.items() if state.machine == need.machine]
-        kept = (
-            Source(host, image)
-            for host in (*need.hosts, *alike)
-            for content in contents
-            for name in (need.image, make_release_tag(self.bundle.name, content))
-            if (image := need.find_image(self.states, host, name)).content == content
-        )
-        if not (source := next(kept, None) if contents else find_source(self.states, need, others, {})):
-            raise Refused(
-                f"no host has the image that {need.service} had then",
-                hint="check out that release, and run `overweave up`",
-            )
+        tags = [make_release_tag(self.bundle.name, content) for content in contents]
+        for host in (*need.hosts, *alike):
+            in_use = (container.image_id for container in self.states[host].list_containers(need.service))
+            for name in (need.image, *tags, *in_use):
+                if (image := need.find_image(self.states, host, name)).content in contents:
+                    return Source(host, image)
+        return None
+
+    def _plan_pinned(self, need: Need, others: Sequence[Need]) -> bool:
+        """Give a need's hosts the image of a kept version, and ask no registry. Return False if no host has
+        it."""
+        need = need._replace(policy=PullPolicy("never"))
+        contents = self.pinned[need.service]["images"].get("" if need.runs else need.image, [])
+        source = self._find_pinned(need, contents) if contents else find_source(self.states, need, others, {})
+        if not source:
+            return False
         is_ours = source.image.id in self.states[source.host].record["own_images"]
         if not (contents and (is_ours or self.moves_tags_back or not need.runs)):
             self._plan_same_image(need, source, is_pinned=True)
-            return
+            return True
         for host in need.hosts:
             tag = find_kept_tag(self.states[host], need)
             if tag and self.states[host].get_image(tag).content == source.image.content:
@@ -186,6 +201,7 @@ class ImagePlanner:
                 self._plan_same_image(need._replace(hosts=(host,)), source, is_pinned=True)
             else:
                 self._plan_copy(need, source, host, need.image)
+        return True
 
     def _is_claimed(self, host: str, name: str, source: Source) -> bool:
         """Return whether another service of the run needs a name to mean another image."""
@@ -352,7 +368,9 @@ class ImagePlanner:
     def _make_build_step(self, host: str, builds: Sequence[Build]) -> BuildImages:
         self._plan.builds.setdefault(host, []).extend(builds)
         why = "its base may be newer" if self.pull else "its sources may have changed"
-        shipment = pack_builds(self.bundle, list(self._add_contexts(builds)))
+        shipment = pack_builds(
+            self.bundle.list_parts([builds[0].service])[0], list(self._add_contexts(builds))
+        )
         return BuildImages(host, why, self.bundle.remote, builds, self.pull, shipment)
 
     def _add_contexts(self, builds: Iterable[Build]) -> Iterator[Build]:

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from shlex import quote
 from typing import NamedTuple
 
-from overweave.agent.model.placement import Deployment
-from overweave.agent.model.shipping import CONTROL, KEEP, LEFT_OVER, REPLACE, SET_ASIDE, list_scopes
+from overweave.agent.model.placement import Deployment, is_within
+from overweave.agent.model.shipping import CONTROL, KEEP, LEFT_OVER, REPLACE, SET_ASIDE, WRITE, list_scopes
 from overweave.core.grouping import group_by_key
 from overweave.core.wording import format_count
 from overweave.projects.data.copies import describe_path
@@ -94,7 +94,25 @@ def find_changed_variables(bundle: Bundle, states: States) -> list[str]:
         for name, last in state.record["started"].items():
             if name in bundle.services and "variables" in last:
                 names |= {key for key, _ in last["variables"].items() ^ bundle.digest_variables(name).items()}
-    return sorted(names)
+    # A kept release has these in its variables, and the user's files seldom do.
+    return sorted(names - {"COMPOSE_PROJECT_NAME", "COMPOSE_FILE", "COMPOSE_PROFILES"})
+
+
+def find_changed_attachments(
+    bundle: Bundle,
+    states: States,
+    shipments: Mapping[str, Shipment],
+    actions: Mapping[str, Mapping[str, str]],
+) -> list[str]:
+    """Return the files of secrets and configs that change for a service which has been started before."""
+    changed = set()
+    for host, shipment in shipments.items():
+        started = states[host].record["started"].keys() & bundle.services.keys()
+        written = [path for path, action in actions[host].items() if action in (WRITE, REPLACE)]
+        for source in (source for name in started for source in bundle.services[name].attached):
+            if any(is_within(path, shipment.follow_links(shipment.locate(source))) for path in written):
+                changed.add(describe_path(source))
+    return sorted(changed)
 
 
 def find_last_deployment(states: States) -> Deployment | None:

@@ -1,67 +1,49 @@
-"""Plans `up` for one project. Pure."""
+"""Plans the steps that carry out the decisions about one project. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
 
-from overweave.agent.model.placement import Deployment
+from overweave.agent.model.placement import Deployment, Placement
 from overweave.agent.model.shipping import CONTROL, RECORD, find_affected
 from overweave.core.errors import raise_refusals
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
-from overweave.core.model import Images
 from overweave.overlay.doctor.proxies import Located
-from overweave.projects.change.options import UpOptions
-from overweave.projects.data.cases import Namesake
-from overweave.projects.data.choices import Choices
-from overweave.projects.data.plan import plan_data
-from overweave.projects.data.stages import list_stopping, plan_data_stages, plan_room_checks
-from overweave.projects.hosts.skipping import describe_abandonment, find_kept_hosts
-from overweave.projects.images.plan import ImagePlan, ImagePlanner
-from overweave.projects.reading.model import Build, Bundle
+from overweave.projects.data.stages import plan_data_stages, plan_room_checks
+from overweave.projects.data.steps import RestoreBackup
+from overweave.projects.hosts.skipping import describe_abandonment, list_lost_hosts
+from overweave.projects.images.plan import ImagePlan
+from overweave.projects.reading.model import Bundle
 from overweave.projects.releases.stages import plan_release_stages
 from overweave.projects.steps.files import CopyFiles, DeleteUnusedFiles, VerifyProject
 from overweave.projects.steps.services import RemoveServices, SettleUpdates, StopServices
-from overweave.projects.survey.compose_program import FIRST_WITH_STABLE_HASH, HostCompose
 from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.steps import Plan, Stage, Step, abbreviate_names, make_plan
 
+from .decisions import Decisions
 from .differences import describe_differences, find_broken_calls
 from .obstacles import ObstacleFinder
 from .outcomes import (
     HostFiles,
     Outcomes,
     describe_other_deployer,
+    find_changed_attachments,
     find_changed_variables,
     find_last_deployment,
     list_host_files,
     list_outcomes,
 )
-from .placement import Place, Wishes, drop_drained, place_services
+from .packing import Packer
+from .placement import Place
 from .proxies import foresee_containers
 from .records import make_placement, plan_records, plan_settlement
-from .shipment import Shipment, pack_services, select_held
+from .shipment import Shipment
 from .starts import ADOPTED, StartPlanner, Starts
 from .strategy import Strategy
-
-
-@frozen
-class Surroundings:
-    """What a project meets on the hosts. ``neighbours`` are the run's other projects."""
-
-    compose: Mapping[str, HostCompose] = field(default_factory=dict)
-    archives: Images = field(default_factory=Images)
-    neighbours: Collection[str] = ()
-    namesake: Namesake | None = None
-
-    def can_build(self, host: str, builds: Iterable[Build]) -> bool:
-        return host not in self.compose or not self.compose[host].find_builder_problem(builds)
-
-    def has_old_compose(self, host: str) -> bool:
-        """Return whether a host's Compose recreates a service when ``--no-deps`` comes or goes."""
-        return host in self.compose and self.compose[host].is_before(FIRST_WITH_STABLE_HASH)
 
 
 @frozen
@@ -78,8 +60,11 @@ class FileChanges:
 class ProjectPlan:
     """``preparation`` touches nothing that runs, so that of all projects comes first.
 
-    ``moving`` has the source and the target of each service that stops for a move. ``warnings`` say why the
-    application may not answer. ``strategies`` has that of each running service that is updated.
+    - ``moving``: the source and the target of each service that stops for a move.
+    - ``variables``, ``attachments``: the variables, and the files of secrets and configs, that change.
+    - ``warnings``: why the application may not answer.
+    - ``strategies``: that of each running service that is updated.
+    - ``lost_hosts``: those that a service with data has left while they were away.
     """
 
     bundle: Bundle = field(repr=False)
@@ -91,13 +76,15 @@ class ProjectPlan:
     moving: Mapping[str, tuple[str, str]]
     files: Sequence[HostFiles]
     variables: Sequence[str]
+    attachments: Sequence[str]
     last_deployed: Deployment | None
     images: ImagePlan = field(repr=False)
     warnings: Sequence[Finding]
     states: States = field(repr=False)
     strategies: Mapping[str, Strategy]
+    started: Collection[str]
     changes_data: bool
-    abandoned: Mapping[str, Sequence[str]]
+    lost_hosts: Collection[str]
     outcomes: Outcomes
 
     @property
@@ -109,266 +96,221 @@ class ProjectPlan:
         return {name: place.hosts for name, place in self.places.items()}
 
 
-class ProjectPlanner:
-    """Places the services and packs the ``shipments``. `plan_project` then needs the hosts' answers to
-    them."""
+def plan_project(packer: Packer, files: Mapping[str, FileChanges]) -> ProjectPlan:
+    """Plan a project, given the hosts' answers to the packer's shipments. Raises `Refused` for what would
+    keep a service from starting."""
+    return _ProjectPlanner(packer.decisions, packer, files).plan_project()
 
-    def __init__(
-        self,
-        bundle: Bundle,
-        states: States,
-        wishes: Wishes,
-        options: UpOptions,
-        around: Surroundings,
-    ) -> None:
-        self._bundle, self._states, self._options, self._around = bundle, states, options, around
-        self._remote, self._target = bundle.remote, options.targets.get(bundle.name)
-        self._choices = options.choices.get(bundle.name, Choices())
-        self._deployed = Deployment(time=options.time, who=options.who, folder=bundle.path)
-        self._last = find_last_deployment(states)
-        if self._target and self._last:
-            self._deployed = self._last
-        known = {
-            *find_placement(states)["services"],
-            *(c.service for s in states.values() for c in s.containers),
-        }
-        orphans = known - {*bundle.services, *bundle.unselected}
-        self._dropped = (
-            orphans
-            if options.remove_orphans
-            else orphans.intersection(self._target.removed if self._target else ())
-        )
-        drained = [host for host, state in states.items() if state.is_drained and host != options.undrained]
-        wishes = drop_drained(bundle, states, wishes, drained, options.typed.get(bundle.name, ()))
-        self._places = place_services(bundle, states, wishes, self._choices, drained, options.away)
-        self._kept = find_kept_hosts(bundle, find_placement(states), wishes, options.away)
-        self._hosts = {name: place.hosts for name, place in self._places.items()}
-        self._local = {
-            host: [name for name, hosts in self._hosts.items() if host in hosts] for host in states
-        }
-        self._data = data = plan_data(
-            bundle,
-            states,
-            self._hosts,
-            self._choices,
-            removes_orphans=options.remove_orphans,
-            namesake=around.namesake,
-            kept=self._kept,
-        )
-        self._stopping = list_stopping(data, self._local)
-        self._removed = {
-            *data.replaced,
-            *((h, name) for h, names in self._stopping.items() for name in names),
-        }
-        self._images = ImagePlanner(
-            bundle,
-            states,
-            self._hosts,
-            data.moving,
-            around.archives,
-            around.can_build,
-            options.pull,
-            options.time,
-            self._target.versions if self._target else {},
-            options.undoes,
-        ).plan_images()
-        self._notes = [
-            *bundle.notes,
-            *describe_differences(bundle, self._hosts),
-            *data.notes,
-            *dict.fromkeys(self._images.notes),
-        ]
-        self._starter = StartPlanner(
-            bundle,
-            states,
-            self._hosts,
-            data,
-            self._images,
-            self._removed,
-            options,
-            self._deployed,
-            [host for host in states if around.has_old_compose(host)],
-        )
-        self._held = {
-            host: select_held(
-                bundle, state, self._local[host], [n for h, n in self._images.changed if h == host]
-            )
-            for host, state in states.items()
-        }
-        self._refilled = {*self._stopping, *(m.target for m in data.moves), *(r.host for r in data.renewals)}
-        self.shipments = {
-            host: self._pack(host, names)
-            for host, names in self._local.items()
-            if names or states[host].has_files
-        }
 
-    def plan_project(self, files: Mapping[str, FileChanges]) -> ProjectPlan:
-        """Raises `Refused` for what would keep a service from starting."""
-        bundle, states, data, options = self._bundle, self._states, self._data, self._options
-        affected = {
-            host: find_affected(files[host].actions, shipment.scopes, shipment.users)
-            for host, shipment in self.shipments.items()
-        }
-        starts = self._starter.find_starts(affected)
-        starting = list(dict.fromkeys(host for _, host in starts))
-        rewritten = [
-            host
-            for host, shipment in self.shipments.items()
-            if host in self._refilled or files[host].actions.keys() & shipment.control_paths
-        ]
-        placement = make_placement(
-            bundle,
-            states,
-            self._hosts,
-            data,
-            now=options.time,
-            removed=self._removed,
-            dropped=self._dropped,
-            away=options.away,
-            kept=self._kept,
-            unstarted=[
-                name
-                for name, hosts in (self._hosts.items() if self._target else ())
-                if any(
-                    (name, host) not in starts and not states[host].list_containers(name) for host in hosts
-                )
-            ],
-        )
-        early, late = self._plan_removals(starting)
-        stops = self._clear_obstacles(starts, early)
+@dataclass
+class _ProjectPlanner:
+    decided: Decisions
+    packer: Packer
+    files: Mapping[str, FileChanges]
+
+    def plan_project(self) -> ProjectPlan:
+        decided, starts = self.decided, self._starts
+        bundle, states, data = decided.bundle, decided.states, decided.data
+        decided.images.require_images({name for name, _ in starts})
+        early, late = self._plan_removals()
+        placement = self._make_placement()
         begin, end = plan_release_stages(
-            bundle,
-            states,
-            self._hosts,
+            decided,
             placement["services"].keys(),
             {name for name, _ in starts},
-            options,
-            has_changes=bool(starts or early or late or self._images.changed),
-        )
-        changes = make_plan(
-            *plan_records(bundle, states, placement, data, self._images.tags, self._starter.started),
-            *plan_data_stages(bundle, states, data, self._stopping, self._exclude_services),
-            Stage("removal", (*self._settle_updates(), *early, *stops)),
-            Stage("files", tuple(self._copy_control_files(host, self.shipments[host]) for host in rewritten)),
-            *self._starter.plan_stages(starts, self._copy_mounted_files),
-            Stage("jobs", tuple(self._copy_job_files(affected, starts))),
-            Stage("clean-up", (*late, *self._plan_cleanup(files, starts, rewritten))),
-            *plan_settlement(bundle, placement, data, starting, next(iter(starting or states))),
-            end,
-        )
-        checks = (
-            *map(self._verify, filter(self._local.get, rewritten)),
-            *plan_room_checks(bundle, states, data),
+            has_changes=bool(starts or early or late or decided.images.changed),
         )
         unusual = [
-            f for h, found in files.items() for f in list_host_files(h, self.shipments[h], found.actions)
+            found
+            for host, shipment in self.packer.shipments.items()
+            for found in list_host_files(host, shipment, self.files[host].actions)
         ]
-        notes = [
-            *describe_other_deployer(bundle.name, self._last, self._deployed),
-            *self._notes,
-            *self._describe_adoption(starts),
-            *describe_abandonment(find_placement(states), placement, options.away),
-            *(found.describe() for found in unusual),
-        ]
+        updated = {name for name, host in starts if states[host].runs(name)}
         return ProjectPlan(
-            bundle,
-            self._places,
-            make_plan(Stage("checks", checks), begin, *self._images.stages),
-            changes,
-            notes,
-            foresee_containers(bundle, self._hosts),
-            data.moving,
-            unusual,
-            find_changed_variables(bundle, states),
-            self._last,
-            self._images,
-            list(find_broken_calls(bundle, self._hosts)),
-            states,
-            {
-                name: found
-                for name, found in self._starter.strategies.items()
-                if any(name == n and states[host].runs(name) for n, host in starts)
-            },
+            bundle=bundle,
+            places=decided.places,
+            preparation=make_plan(Stage("checks", tuple(self._plan_checks())), begin, *decided.images.stages),
+            changes=make_plan(*self._plan_changes(placement, early, late), end),
+            notes=[*self._list_notes(placement), *(found.describe() for found in unusual)],
+            containers=foresee_containers(bundle, decided.hosts),
+            moving=data.moving,
+            files=unusual,
+            variables=find_changed_variables(bundle, states),
+            attachments=find_changed_attachments(
+                bundle, states, self.packer.shipments, {h: found.actions for h, found in self.files.items()}
+            ),
+            last_deployed=find_last_deployment(states),
+            images=decided.images,
+            warnings=list(find_broken_calls(bundle, decided.hosts)),
+            states=states,
+            strategies={name: found for name, found in self._starter.strategies.items() if name in updated},
+            started={name for name, _ in starts},
             changes_data=bool(data.moves or data.renewals or data.replaced),
-            abandoned=placement["abandoned"],
+            lost_hosts=list_lost_hosts(placement),
             outcomes=list_outcomes(
                 bundle,
                 states,
                 starts,
-                (build.service for builds in self._images.builds.values() for build in builds),
+                (build.service for builds in decided.images.builds.values() for build in builds),
                 (name for step in (*early, *late) for name in step.services),
             ),
         )
 
-    def _settle_updates(self) -> Iterator[Step]:
-        for host, state in self._states.items():
-            if names := sorted(state.record["journal"]):
-                yield SettleUpdates(host, "an update was cut off", self._remote, names, self._options.drain)
+    @cached_property
+    def _deployed(self) -> Deployment:
+        """Who has deployed what runs afterwards. A kept release stays that of its deployer."""
+        intent, last = self.decided.intent, find_last_deployment(self.decided.states)
+        if intent.target and last:
+            return last
+        return Deployment(time=intent.time, who=intent.who, folder=self.decided.bundle.path)
 
-    def _copy_job_files(self, affected: Mapping[str, Collection[str]], starts: Starts) -> Iterator[Step]:
-        """Update what the jobs mount that a return does not run."""
-        for host, names in affected.items():
-            yield from self._copy_mounted_files(host, [name for name in names if (name, host) not in starts])
+    @cached_property
+    def _starter(self) -> StartPlanner:
+        decided = self.decided
+        return StartPlanner(
+            bundle=decided.bundle,
+            states=decided.states,
+            hosts=decided.hosts,
+            data=decided.data,
+            images=decided.images,
+            removed=decided.removed,
+            intent=decided.intent,
+            deployed=self._deployed,
+            old_compose=[host for host in decided.states if decided.around.has_old_compose(host)],
+        )
 
-    def _clear_obstacles(
-        self, starts: Collection[tuple[str, str]], removals: Sequence[RemoveServices]
-    ) -> list[StopServices]:
-        """Return the stops that free ports for other services. Raises `Refused` for all other obstacles."""
-        leaving = self._removed | {(step.host, name) for step in removals for name in step.services}
-        starting = [(host, name) for name, host in starts]
-        finder = ObstacleFinder(self._bundle, self._states, starting, leaving, self._around.neighbours)
-        raise_refusals(list(finder.list_refusals(self._data)))
+    @cached_property
+    def _affected(self) -> dict[str, set[str]]:
+        """The services that see a changed file, by host."""
+        return {
+            host: find_affected(self.files[host].actions, shipment.scopes, shipment.users)
+            for host, shipment in self.packer.shipments.items()
+        }
+
+    @cached_property
+    def _starts(self) -> Starts:
+        return self._starter.find_starts(self._affected)
+
+    @cached_property
+    def _starting_hosts(self) -> list[str]:
+        return list(dict.fromkeys(host for _, host in self._starts))
+
+    @cached_property
+    def _rewritten(self) -> list[str]:
+        """The hosts that get new Compose files. A change of their data may have taken those away."""
+        data = self.decided.data
+        refilled = {*self.decided.stopping, *(m.target for m in data.moves), *(r.host for r in data.renewals)}
         return [
-            StopServices(
-                host,
-                "another service gets its port",
-                self._remote,
-                names,
-                self._states[host].list_running(names),
+            host
+            for host, shipment in self.packer.shipments.items()
+            if host in refilled or self.files[host].actions.keys() & shipment.control_paths
+        ]
+
+    def _make_placement(self) -> Placement:
+        decided = self.decided
+        unstarted = {
+            name
+            for name, hosts in decided.hosts.items()
+            for host in hosts
+            if self._starter.skips_job(name, host) and not decided.states[host].list_containers(name)
+        }
+        return make_placement(decided, unstarted)
+
+    def _plan_checks(self) -> Iterator[Step]:
+        decided, why = self.decided, "a mistake must not reach the running project"
+        for host in filter(decided.local.get, self._rewritten):
+            shipment = self.packer.shipments[host]
+            yield VerifyProject(host, why, decided.bundle.remote, shipment.services, shipment)
+        yield from plan_room_checks(decided.bundle, decided.states, decided.data)
+
+    def _plan_changes(
+        self, placement: Placement, early: Sequence[RemoveServices], late: Sequence[RemoveServices]
+    ) -> Iterator[Stage]:
+        decided, shipments, starting = self.decided, self.packer.shipments, self._starting_hosts
+        bundle, states, data = decided.bundle, decided.states, decided.data
+        yield from plan_records(bundle, states, placement, data, decided.images.tags, self._starter.started)
+        yield from plan_data_stages(bundle, states, data, decided.stopping, self._exclude_services)
+        yield Stage("removal", (*self._settle_updates(), *early, *self._clear_obstacles(early)))
+        yield Stage("files", tuple(self._copy_control_files(h, shipments[h]) for h in self._rewritten))
+        yield Stage("restore", tuple(self._restore_backup()))
+        yield from self._starter.plan_stages(self._starts, self._copy_mounted_files)
+        yield Stage("jobs", tuple(self._copy_job_files()))
+        yield Stage("clean-up", (*late, *self._plan_cleanup()))
+        yield from plan_settlement(bundle, placement, data, starting, next(iter(starting or states)))
+
+    def _list_notes(self, placement: Placement) -> Iterator[str]:
+        decided = self.decided
+        bundle, states = decided.bundle, decided.states
+        yield from describe_other_deployer(bundle.name, find_last_deployment(states), self._deployed)
+        yield from bundle.notes
+        yield from describe_differences(bundle, decided.hosts)
+        yield from decided.data.notes
+        yield from dict.fromkeys(decided.images.notes)
+        for host, name in self._list_unplaced():
+            if name not in bundle.services and name not in decided.dropped:
+                yield f"{name} on {host} is no active service: --remove-orphans removes it"
+        if adopted := sorted({host for (_, host), reason in self._starts.items() if reason == ADOPTED}):
+            yield (
+                f"from now on, use Compose in {self.packer.shipments[adopted[0]].folder} on "
+                f"{', '.join(adopted)}. Keep the former folder: it is still mounted, but would start all "
+                "services"
             )
+        yield from describe_abandonment(find_placement(states), placement, decided.intent.away)
+
+    def _settle_updates(self) -> Iterator[Step]:
+        remote, drain = self.decided.bundle.remote, self.decided.intent.drain
+        for host, state in self.decided.states.items():
+            if names := sorted(state.record["journal"]):
+                yield SettleUpdates(host, "an update was cut off", remote, names, drain)
+
+    def _restore_backup(self) -> Iterator[Step]:
+        decided = self.decided
+        if restore := decided.intent.restore:
+            (host,) = decided.hosts[restore.service]
+            yield from self._copy_mounted_files(host, [restore.service])
+            yield RestoreBackup(
+                host,
+                "nobody may write before that",
+                decided.bundle.remote,
+                service=restore.service,
+                backup=restore.backup,
+                command=restore.command,
+                keys=decided.data.list_keys(restore.service),
+                seconds=decided.intent.seconds,
+            )
+
+    def _copy_job_files(self) -> Iterator[Step]:
+        """Update what the jobs mount that a return does not run."""
+        for host, names in self._affected.items():
+            yield from self._copy_mounted_files(host, [n for n in names if (n, host) not in self._starts])
+
+    def _clear_obstacles(self, removals: Sequence[RemoveServices]) -> list[StopServices]:
+        """Return the stops that free ports for other services. Raises `Refused` for all other obstacles."""
+        decided, why = self.decided, "another service gets its port"
+        leaving = decided.removed | {(step.host, name) for step in removals for name in step.services}
+        starting = [(host, name) for name, host in self._starts]
+        finder = ObstacleFinder(decided.bundle, decided.states, starting, leaving, decided.around.neighbours)
+        raise_refusals(list(finder.list_refusals(decided.data)))
+        return [
+            StopServices(host, why, decided.bundle.remote, names, decided.states[host].list_running(names))
             for host, names in group_by_key(finder.list_yielding()).items()
         ]
 
-    def _describe_adoption(self, starts: Mapping[tuple[str, str], str]) -> Iterator[str]:
-        if adopted := sorted({host for (_, host), reason in starts.items() if reason == ADOPTED}):
-            yield (
-                f"from now on, use Compose in {self.shipments[adopted[0]].folder} on {', '.join(adopted)}. "
-                "Keep the former folder: it is still mounted, but would start all services"
-            )
-
-    def _pack(self, host: str, names: Collection[str]) -> Shipment:
-        record = self._states[host].record | {"kept_images": self._images.tags[host]}
-        shipment = pack_services(
-            self._bundle, names, record, self._data.name_volumes(host, names), self._held[host]
-        )
-        shipment.named = {
-            "replaced": shipment.locate_named(self._choices.replaced_paths),
-            "deleted": shipment.locate_named(self._choices.deleted_paths),
-        }
-        return shipment
-
-    def _verify(self, host: str) -> VerifyProject:
-        why = "a mistake must not reach the running project"
-        return VerifyProject(
-            host, why, self._remote, [*self._local[host], *self._held[host]["services"]], self.shipments[host]
-        )
-
     def _exclude_services(self, host: str, names: Collection[str]) -> CopyFiles:
-        others = [name for name in self._local[host] if name not in names]
-        return self._copy_control_files(host, self._pack(host, others))
+        return self._copy_control_files(host, self.packer.pack_host(host, without=names))
 
     def _copy_control_files(self, host: str, shipment: Shipment) -> CopyFiles:
         return CopyFiles(
             host,
             "Compose runs only this host's services there",
-            self._remote,
+            self.decided.bundle.remote,
             f"the Compose files to {shipment.folder}",
             shipment.control_paths,
             shipment,
         )
 
     def _copy_mounted_files(self, host: str, names: Collection[str]) -> Iterator[CopyFiles]:
-        shipment = self.shipments[host]
+        shipment = self.packer.shipments[host]
         if scopes := [
             path for path, users in shipment.users.items() if path in shipment.files and {*users} & {*names}
         ]:
@@ -376,58 +318,53 @@ class ProjectPlanner:
             yield CopyFiles(
                 host,
                 "services mount that",
-                self._remote,
+                self.decided.bundle.remote,
                 f"what has changed in {abbreviate_names(paths)}",
                 scopes,
                 shipment,
             )
 
-    def _plan_removals(self, starting: Collection[str]) -> tuple[list[RemoveServices], list[RemoveServices]]:
+    def _list_unplaced(self) -> Iterator[tuple[str, str]]:
+        """Yield each host and service whose containers are not meant to be there, and are not removed for
+        their data's sake."""
+        decided = self.decided
+        for host, state in decided.states.items():
+            present = {c.service for c in state.containers if (host, c.service) not in decided.removed}
+            for name in sorted(present.difference(decided.local[host], decided.bundle.unselected)):
+                yield host, name
+
+    def _plan_removals(self) -> tuple[list[RemoveServices], list[RemoveServices]]:
         """Return the removals that must precede the starts, and those that follow them."""
         early: list[RemoveServices] = []
         late: list[RemoveServices] = []
-        services = self._bundle.services
-        for host, state in self._states.items():
-            present = {c.service for c in state.containers if (host, c.service) not in self._removed}
-            for name in sorted(present.difference(self._local[host], self._bundle.unselected)):
-                if name not in services and name not in self._dropped:
-                    self._notes.append(f"{name} on {host} is no active service: --remove-orphans removes it")
-                    continue
-                left = [key for key in self._data.list_keys(name) if state.get_data(key).has_data]
-                holds_port = host in starting and any(
-                    container.ports for container in state.list_containers(name)
+        decided, services = self.decided, self.decided.bundle.services
+        for host, name in self._list_unplaced():
+            if name not in services and name not in decided.dropped:
+                continue
+            state = decided.states[host]
+            left = [key for key in decided.data.list_keys(name) if state.get_data(key).has_data]
+            holds_port = host in self._starting_hosts and any(c.ports for c in state.list_containers(name))
+            is_early = name not in services or services[name].has_fixed_address or left or holds_port
+            hosts = ", ".join(decided.hosts.get(name, ()))
+            why = f"it is placed on {hosts}" if hosts else "it is no active service"
+            drain = 0 if is_early or name not in state.listening else decided.intent.drain
+            (early if is_early else late).append(
+                RemoveServices(
+                    host, why, decided.bundle.remote, [name], state.list_running([name]), left, drain=drain
                 )
-                is_early = name not in services or services[name].has_fixed_address or left or holds_port
-                why = (
-                    f"it is placed on {', '.join(self._hosts[name])}"
-                    if name in services
-                    else "it is no active service"
-                )
-                drain = 0 if is_early or name not in state.listening else self._options.drain
-                (early if is_early else late).append(
-                    RemoveServices(
-                        host, why, self._remote, [name], state.list_running([name]), left, drain=drain
-                    )
-                )
+            )
         return early, late
 
-    def _plan_cleanup(
-        self,
-        files: Mapping[str, FileChanges],
-        starts: Collection[tuple[str, str]],
-        rewritten: Collection[str],
-    ) -> Iterator[Step]:
-        for host, shipment in self.shipments.items():
-            actions = {
-                path: action
-                for path, action in files[host].actions.items()
-                if shipment.scopes.get(path) != CONTROL
-            }
-            if RECORD in actions.values():
-                yield from self._copy_mounted_files(
-                    host, [name for name in self._local[host] if (name, host) not in starts]
-                )
-            if files[host].removable or (files[host].unused and host in rewritten):
+    def _plan_cleanup(self) -> Iterator[Step]:
+        for host, shipment in self.packer.shipments.items():
+            changes = self.files[host]
+            mounted = (
+                action for path, action in changes.actions.items() if shipment.scopes.get(path) != CONTROL
+            )
+            if RECORD in mounted:
+                idle = [name for name in self.decided.local[host] if (name, host) not in self._starts]
+                yield from self._copy_mounted_files(host, idle)
+            if changes.removable or (changes.unused and host in self._rewritten):
                 yield DeleteUnusedFiles(
-                    host, "no service here needs them", self._remote, list(shipment.scopes)
+                    host, "no service here needs them", self.decided.bundle.remote, list(shipment.scopes)
                 )

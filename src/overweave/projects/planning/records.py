@@ -17,6 +17,7 @@ from overweave.agent.model.placement import (
 )
 from overweave.core.grouping import group_by_key
 from overweave.projects.data.plan import DataPlan
+from overweave.projects.data.rules import Answer
 from overweave.projects.data.steps import LeaveData, RememberData
 from overweave.projects.hosts.skipping import find_abandoned_hosts, find_hosts_behind
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
@@ -24,27 +25,16 @@ from overweave.projects.steps.records import RecordPlacement
 from overweave.projects.survey.facts import HostState, States, find_placement
 from overweave.remote.steps import Stage
 
+from .decisions import Decisions
 
-def make_placement(
-    bundle: Bundle,
-    states: States,
-    hosts: Mapping[str, Sequence[str]],
-    data: DataPlan,
-    *,
-    now: float,
-    removed: Collection[tuple[str, str]],
-    dropped: Collection[str],
-    unstarted: Collection[str],
-    away: Collection[str],
-    kept: Mapping[str, Sequence[str]],
-) -> Placement:
-    """Return the new placement. A service that these files lack stays in it for as long as it is
-    there, unless it is ``removed`` from its host, or ``dropped`` from all. The ``unstarted`` ones
-    get a new host, and no container there. Of the hosts that are ``away``, a service stays on the ``kept``
-    ones."""
+
+def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
+    """Return the new placement. A service that these files lack stays in it for as long as it is there. The
+    ``unstarted`` ones are jobs that have no container on some host."""
+    bundle, states, hosts, intent = decided.bundle, decided.states, decided.hosts, decided.intent
     last, orphans = find_placement(states), {}
-    for name in last["services"].keys() - {*hosts, *dropped}:
-        present = (host for host in last["services"][name] if (host, name) not in removed)
+    for name in last["services"].keys() - {*hosts, *decided.dropped}:
+        present = (host for host in last["services"][name] if (host, name) not in decided.removed)
         if staying := [
             host
             for host in present
@@ -56,25 +46,26 @@ def make_placement(
         name for storage in bundle.storage.values() if storage.is_writable for name in storage.services
     }
     placed = {
-        name: sorted([*found, *kept.get(name, ())])
+        name: sorted([*found, *decided.kept.get(name, ())])
         for name, found in (*hosts.items(), *sorted(orphans.items()))
     }
     placement = Placement(
         serial=last["serial"],
-        written=last["written"] or now,
+        written=last["written"] or intent.time,
         services=placed,
         jobs=sorted(
             jobs | (bundle.find_awaited(JOB_CONDITION) & hosts.keys()) | (orphans.keys() & last["jobs"])
         ),
         stateful=sorted(stateful | (orphans.keys() & last["stateful"])),
         fleet_socket=sorted({*(bundle.fleet_socket or ()), *(orphans.keys() & last["fleet_socket"])}),
+        separate_data=sorted(intent.choices.services.get(Answer.SEPARATE, ())),
         is_down=False,
-        data=data.places,
-        behind=find_hosts_behind(last, placed, hosts, away),
+        data=decided.data.places,
+        behind=find_hosts_behind(last, placed, hosts, intent.away),
         abandoned=find_abandoned_hosts(last, placed, states),
     )
     if any(state.record["placement"] != placement for state in states.values()):
-        placement |= {"serial": placement["serial"] + 1, "written": now}
+        placement |= {"serial": placement["serial"] + 1, "written": intent.time}
     return placement
 
 

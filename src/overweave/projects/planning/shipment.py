@@ -18,7 +18,6 @@ from overweave.agent.model.placement import (
     is_within,
     locate_mount,
 )
-from overweave.agent.model.releases import make_release_tag
 from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.agent.model.shipping import (
     CONTROL,
@@ -28,7 +27,6 @@ from overweave.agent.model.shipping import (
     WantedFile,
 )
 from overweave.core.errors import Refused
-from overweave.core.image_names import normalise_image_name
 from overweave.projects.reading.local_files import LocalFile, Tree
 from overweave.projects.reading.model import (
     ENV_FILE,
@@ -39,7 +37,6 @@ from overweave.projects.reading.model import (
     Bundle,
     Mount,
 )
-from overweave.projects.survey.facts import HostState
 
 HEADER = "# Written by `overweave up`, so that Compose runs only this host's services.\n"
 GUARD = "x-overweave: ${OVERWEAVE_GUARD:?run Compose in the project folder itself, and without --env-file}\n"
@@ -54,7 +51,8 @@ UNUSED_IN_BUILDS = (
 @dataclass(repr=False)
 class Shipment:
     """Files by their path on a host. ``users`` has the services that mount each of the ``scopes``, and
-    ``sources`` its path in the project. ``named`` has the paths that the user wants replaced and deleted."""
+    ``sources`` its path in the project. ``named`` has the paths that the user wants replaced and deleted,
+    and ``services`` those that Compose finds in the files."""
 
     folder: str
     files: Tree = field(default_factory=dict)
@@ -62,6 +60,7 @@ class Shipment:
     users: dict[str, list[str]] = field(default_factory=dict)
     sources: dict[str, str] = field(default_factory=dict)
     named: NamedPaths = field(default_factory=NamedPaths)
+    services: list[str] = field(default_factory=list)
 
     @property
     def wanted_files(self) -> dict[str, WantedFile]:
@@ -112,12 +111,12 @@ class Shipment:
         )
         self.scopes[path] = CONTROL
 
-    def move_to_scratch(self) -> Shipment:
+    def move_to_scratch(self, top: str = SCRATCH_FOLDER) -> Shipment:
         """Return Compose's files at a temporary place."""
         links = (path for path, file in self.files.items() if file.signature.startswith(LINK))
         paths = [*self.control_paths, *links]
-        files = {SCRATCH_FOLDER + path: self.files[path] for path in paths}
-        return Shipment(SCRATCH_FOLDER + self.folder, files, dict.fromkeys(files, CONTROL))
+        files = {top + path: self.files[path] for path in paths}
+        return Shipment(top + self.folder, files, dict.fromkeys(files, CONTROL))
 
 
 def contains_path(outer: str, inner: str) -> bool:
@@ -136,17 +135,51 @@ def pack_services(
     record: ProjectRecord,
     anonymous: Mapping[str, str],
     held: Mapping[str, Any] | None = None,
+    part: Bundle | None = None,
 ) -> Shipment:
     """Return the files of a host that runs these services. ``anonymous`` has the names of the anonymous
-    volumes that they are to get, by key. ``held`` has the definitions of the services that stay as they are,
-    as `select_held` returns them."""
-    held = held or {"services": {}}
-    shipment, control = Shipment(record["folder"]), dict(bundle.documents)
-    variables: set[str] = set()
-    for name in names:
-        service = bundle.services[name]
-        control |= service.inputs
-        variables |= service.variables
+    volumes that they are to get, by key. The Compose files are those of ``part``, if the project has several,
+    and ``held`` has the definitions that are not theirs, as `hold_services` returns them."""
+    held, part = held or {"services": {}}, part or bundle
+    own = [name for name in names if name in part.services]
+    present = [*own, *held["services"]]
+    shipment = Shipment(record["folder"], services=present)
+    _add_mounted_files(shipment, bundle, names, record)
+    variables = {variable for name in names for variable in bundle.services[name].variables}
+    if shipment.locate(ENV_FILE) in shipment.files:
+        variables.update(name for name, _ in part.variables.assignments)
+    inputs = {path: file for name in own for path, file in part.services[name].inputs.items()}
+    for path, file in (part.documents | inputs).items():
+        shipment.add_control_file(RENAMED.get(path, path), file)
+    changes = {
+        name: [
+            *_override_service(part, name, record, anonymous),
+            *_override_dependencies(bundle, name, present),
+        ]
+        for name in own
+    }
+    override = _render_override(part, changes, held["services"])
+    override += _render_resources(part, _override_volumes(part, own, record, anonymous), held)
+    files = [*(RENAMED.get(path, path) for path in part.files), OVERRIDE_FILE]
+    for path, text in {
+        OVERRIDE_FILE: override,
+        GUARD_FILE: GUARD,
+        ENV_FILE: _render_env_file(part, variables, files),
+    }.items():
+        shipment.add_control_file(path, LocalFile.from_text(HEADER + text))
+    for path in shipment.scopes:
+        if not any(is_within(path, top) for top in (f"{ROOT}/{bundle.name}", *record["pins"].values())):
+            raise Refused(
+                f"{os.path.relpath(path, shipment.folder)} is further above the project's folder than any "
+                "path at its first start",
+                hint="make a symbolic link to it in the project's folder, and use that",
+            )
+    return shipment
+
+
+def _add_mounted_files(
+    shipment: Shipment, bundle: Bundle, names: Collection[str], record: ProjectRecord
+) -> None:
     attached = ((path, tree, name) for name in names for path, tree in bundle.services[name].attached.items())
     trees = [(shipment.locate(path), path, tree, READ_ONLY, name) for path, tree, name in attached]
     for name in names:
@@ -159,48 +192,34 @@ def pack_services(
         if old not in shipment.users and not is_within(old, ROOT):
             # An adopted folder keeps the user's own Compose files.
             shipment.files.pop(old, None)
-    if shipment.locate(ENV_FILE) in shipment.files:
-        variables.update(name for name, _ in bundle.variables.assignments)
-    for path, file in control.items():
-        shipment.add_control_file(RENAMED.get(path, path), file)
-    files = [*(RENAMED.get(path, path) for path in bundle.files), OVERRIDE_FILE]
-    changes = {
-        name: [
-            *_override_service(bundle, name, record, anonymous),
-            *_override_dependencies(bundle, name, [*names, *held["services"]]),
-        ]
-        for name in names
-    }
+
+
+def _override_volumes(
+    bundle: Bundle, names: Collection[str], record: ProjectRecord, anonymous: Mapping[str, str]
+) -> dict[str, object]:
+    """Return the entries of `volumes:` that differ on the host."""
     volumes: dict[str, object] = {
         name: {"name": name, "external": True} for name in sorted(anonymous.values())
     }
     for mount in (mount for name in names for mount in bundle.services[name].mounts.values()):
         if mount.scope and mount.written["type"] == "volume":
             volumes[mount.written["source"]] = {"driver_opts": {"device": locate_mount(record, mount.path)}}
-    override = _render_override(bundle, changes, held["services"])
-    for section in bundle.resources:
+    return volumes
+
+
+def _render_resources(bundle: Bundle, volumes: Mapping[str, object], held: Mapping[str, Any]) -> str:
+    """Return the sections with our ``volumes``, and with the held resources that the user's files lack."""
+    text = ""
+    for section, keys in bundle.resources.items():
         own = volumes if section == "volumes" else {}
         entries = [f"  {json.dumps(key)}: {_to_yaml(value)}\n" for key, value in own.items()]
         entries += (
             _render_resolved(key, value) + "\n"
             for key, value in held.get(section, {}).items()
-            if key not in own
+            if key not in own and key not in keys
         )
-        override += "".join((f"{section}:\n", *entries)) if entries else ""
-    for path, text in {
-        OVERRIDE_FILE: override,
-        GUARD_FILE: GUARD,
-        ENV_FILE: _render_env_file(bundle, variables, files),
-    }.items():
-        shipment.add_control_file(path, LocalFile.from_text(HEADER + text))
-    for path in shipment.scopes:
-        if not any(is_within(path, top) for top in (f"{ROOT}/{bundle.name}", *record["pins"].values())):
-            raise Refused(
-                f"{os.path.relpath(path, shipment.folder)} is further above the project's folder than any "
-                "path at its first start",
-                hint="make a symbolic link to it in the project's folder, and use that",
-            )
-    return shipment
+        text += "".join((f"{section}:\n", *entries)) if entries else ""
+    return text
 
 
 def pack_builds(bundle: Bundle, builds: Iterable[Build]) -> Shipment:
@@ -242,7 +261,7 @@ def _render_override(bundle: Bundle, changes: dict[str, list[str]], held: Mappin
     """Return a Compose file that keeps only the services in ``changes``, and gives them these lines, and the
     ``held`` ones with these definitions."""
     lines = []
-    for name in (*bundle.services, *bundle.inactive):
+    for name in dict.fromkeys((*bundle.services, *bundle.inactive, *held)):
         if name in held:
             lines.append(_render_resolved(name, held[name]))
         elif (own := changes.get(name)) is None:
@@ -257,37 +276,10 @@ def _render_resolved(key: str, value: object) -> str:
     return f"  {json.dumps(key)}: !override {json.dumps(value, ensure_ascii=False, sort_keys=True)}"
 
 
-def select_held(
-    bundle: Bundle, state: HostState, local: Collection[str], renewed: Collection[str]
-) -> dict[str, Any]:
-    """Return the present definitions of a host's unselected services, with the resources that the files lack.
-
-    Compose on the host then still describes what runs. ``local`` are its selected services, and ``renewed``
-    the names that get another image.
-    """
-    defined = state.definitions.get("services", {})
-    services = {name: dict(defined[name]) for name in bundle.unselected if name in defined}
-    for name, body in services.items():
-        present = {*local, *services}
-        body.pop("profiles", None)
-        body["depends_on"] = {other: v for other, v in body.get("depends_on", {}).items() if other in present}
-        body["links"] = [link for link in body.get("links", ()) if link.partition(":")[0] in present]
-        contents = [
-            container.image_content for container in state.list_containers(name) if container.image_content
-        ]
-        if contents and normalise_image_name(body.get("image", "")) in map(normalise_image_name, renewed):
-            body |= {"image": make_release_tag(bundle.name, contents[0]), "pull_policy": "never"}
-    resources = {
-        section: {key: value for key, value in state.definitions.get(section, {}).items() if key not in keys}
-        for section, keys in bundle.resources.items()
-    }
-    return {"services": services, **(resources if services else {})}
-
-
 def _override_dependencies(bundle: Bundle, name: str, present: Collection[str]) -> Iterator[str]:
     """Yield the settings that keep only a service's dependencies on the same host."""
     service = bundle.services[name]
-    if service.dependencies.keys() - {*present} or bundle.inactive:
+    if service.dependencies.keys() - {*present} or bundle.inactive or bundle.parts[1:]:
         local = {
             other: needed._asdict() for other, needed in service.dependencies.items() if other in present
         }

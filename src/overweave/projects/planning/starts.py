@@ -11,7 +11,6 @@ from overweave.agent.model.placement import Deployment, Started, is_replaced
 from overweave.agent.project.replacement import RolloutOrder
 from overweave.agent.project.waiting import Expectation
 from overweave.core.grouping import group_by_key
-from overweave.projects.change.options import UpOptions
 from overweave.projects.data.plan import DataPlan
 from overweave.projects.images.plan import ImagePlan
 from overweave.projects.reading.model import HEALTH_CONDITION, JOB_CONDITION, Bundle
@@ -20,6 +19,7 @@ from overweave.projects.steps.services import AwaitServices, Pause, StartService
 from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.steps import Stage, Step
 
+from .intent import Intent
 from .records import complete_started
 from .strategy import Strategy, choose_strategy, find_obstacle
 
@@ -39,7 +39,7 @@ class StartPlanner:
     data: DataPlan
     images: ImagePlan
     removed: Collection[tuple[str, str]]
-    options: UpOptions
+    intent: Intent
     deployed: Deployment
     old_compose: Collection[str]
 
@@ -84,21 +84,22 @@ class StartPlanner:
     def find_starts(self, affected: Mapping[str, Collection[str]]) -> Starts:
         """``affected`` has the services that see a changed file, by host."""
         starts: dict[tuple[str, str], str] = {}
-        returns = self.bundle.name in self.options.targets
         for name, host in ((name, host) for name, hosts in self.hosts.items() for host in hosts):
-            # An old migration may fail on a newer schema.
-            if returns and self._is_job(name, host):
+            if self.skips_job(name, host):
                 continue
             if reason := self._find_reason(name, host, affected[host], starts):
                 starts[name, host] = reason
-        for name in sorted(self._jobs & self.hosts.keys()) if starts and not returns else ():
+        for name in sorted(self._jobs & self.hosts.keys()) if starts and not self.intent.target else ():
             for host in self.hosts[name]:
                 starts.setdefault((name, host), "runs with each update")
         return starts
 
-    def _is_job(self, name: str, host: str) -> bool:
-        """Return whether a service that returns to an earlier version is one that ends by itself."""
-        version, state = self.options.targets[self.bundle.name].versions[name], self.states[host]
+    def skips_job(self, name: str, host: str) -> bool:
+        """Return whether a service of a kept release is one that ends by itself. An old migration may fail on
+        a newer schema."""
+        if not self.intent.target:
+            return False
+        version, state = self.intent.target.versions[name], self.states[host]
         last = state.record["started"].get(name)
         has_finished = last and last["is_ready"] and any(c.has_finished for c in state.list_containers(name))
         return bool(name in self._jobs or has_finished or (version["has_ended"] and not state.runs(name)))
@@ -109,9 +110,7 @@ class StartPlanner:
         if not (last := self.started[host].get(name)):
             return ADOPTED if containers else "is new here"
         # A return leaves a service alone that the operator has stopped.
-        must_run = (
-            self.bundle.name not in self.options.targets or name in find_history(self.states)["unfinished"]
-        )
+        must_run = not self.intent.target or name in find_history(self.states)["unfinished"]
         is_short = name not in self._jobs and sum(c.is_ready for c in containers) < service.replicas
         # A tag may only go back to the image that the containers have.
         is_back = {c.image_content for c in containers} == {self.images.expected.get((host, image))}
@@ -121,10 +120,11 @@ class StartPlanner:
             "has other settings": (last["settings"], last["content"], last["inputs"])
             != (service.settings, service.content, state.inputs.get(name, "")),
             "has other files": name in affected or name in state.record["outdated"],
-            "may have another image": any((host, used) in self.images.changed for used in images),
+            "may have another image": any((host, used) in self.images.changed for used in images)
+            or self._lacks_other_image(name),
             "has another image": not is_back
             and any(c.image_id != state.get_image(image).id for c in containers),
-            "is to be recreated": name in self.options.forced.get(self.bundle.name, ()),
+            "is to be recreated": name in self.intent.forced,
             "restarts with a dependency": any(
                 (other, at) in earlier for at, other in self._list_followed(name, host)
             )
@@ -134,6 +134,13 @@ class StartPlanner:
             or (must_run and is_short),
         }
         return next((reason for reason, holds in reasons.items() if holds), "")
+
+    def _lacks_other_image(self, name: str) -> bool:
+        """Return whether a service is to go back to another image, which no host has."""
+        running, target = find_history(self.states)["running"].get(name), self.intent.target
+        if not target or name not in self.images.missing:
+            return False
+        return not running or running["images"] != target.versions[name]["images"]
 
     def plan_stages(
         self, starts: Starts, copy_files: Callable[[str, Collection[str]], Iterable[Step]]
@@ -197,13 +204,13 @@ class StartPlanner:
             },
             follows={name: self._list_followed(name, host) for name in names},
             inputs={name: services[name].input_arguments for name in names},
-            forced=sorted({*names}.intersection(self.options.forced.get(bundle.name, ()))),
+            forced=sorted({*names}.intersection(self.intent.forced)),
             rollouts=[self._describe_rollout(name, starts) for name in staying if self._rolls(name, host)],
             data=self.data.list_keys(*names),
             named=list(self.data.name_volumes(host, names)),
             deployed=self.deployed,
             no_deps=bool(no_deps),
-            seconds=self.options.seconds,
+            seconds=self.intent.seconds,
         )
 
     def _rolls(self, name: str, host: str) -> bool:
@@ -221,7 +228,7 @@ class StartPlanner:
             "starts_first": self.strategies[name].starts_first,
             "parallelism": service.update.parallelism,
             "delay": service.update.delay,
-            "drain": self.options.drain,
+            "drain": self.intent.drain,
             "has_hooks": service.update.has_stop_hooks,
             "expectation": self._describe_expectation(name, starts),
         }
@@ -246,5 +253,5 @@ class StartPlanner:
         for host, names in group_by_key(pairs).items():
             expectations = {name: self._describe_expectation(name, starts) for name in names}
             yield AwaitServices(
-                host, "a failure stops the run", self.bundle.remote, expectations, self.options.seconds
+                host, "a failure stops the run", self.bundle.remote, expectations, self.intent.seconds
             )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from graphlib import TopologicalSorter
 from typing import Any, NamedTuple
@@ -13,13 +13,14 @@ from overweave.agent.model.data_keys import (
     parse_key,
 )
 from overweave.agent.model.needs import Inputs, Ports
+from overweave.agent.model.shipping import READ_ONLY
 from overweave.core.compose import ComposeProject
 from overweave.core.frozen import frozen
 from overweave.inventory.compose.placement import Dependency
 from overweave.inventory.compose.text import ComposeError
 from overweave.projects.survey.remote import RemoteProject
 
-from .local_files import Tree
+from .local_files import Tree, list_signatures
 from .variables import ProjectVariables
 
 JOB_CONDITION, HEALTH_CONDITION = "service_completed_successfully", "service_healthy"
@@ -203,6 +204,7 @@ class Bundle:
     - ``storage``: by the keys of `ProjectRecord.data`.
     - ``fleet_socket``: the services that get it; None if the hosts' record decides.
     - ``socket_option``: those that --fleet-socket adds; an empty list takes it from all.
+    - ``parts``: the projects from which a kept one was put together. Only these have its Compose files.
     """
 
     summary: ComposeProject
@@ -224,6 +226,7 @@ class Bundle:
     notes: list[str]
     fleet_socket: tuple[str, ...] | None = None
     socket_option: list[str] | None = None
+    parts: tuple[Bundle, ...] = ()
 
     @property
     def name(self) -> str:
@@ -246,6 +249,19 @@ class Bundle:
             sorter.done(*ready)
         return waves
 
+    def list_parts(self, services: Collection[str]) -> list[Bundle]:
+        """Return the parts that have any of these services, or else the first."""
+        having = [part for part in self.parts if part.services.keys() & services] or self.parts[:1]
+        return [replace(part, fleet_socket=self.fleet_socket) for part in having] or [self]
+
+    def digest_sources(self, name: str) -> str:
+        """Return a digest of the files that a service only reads; "" if it has none."""
+        service = self.services[name]
+        mounts = (mount for mount in service.mounts.values() if mount.scope == READ_ONLY)
+        trees = {**{mount.path: mount.tree for mount in mounts}, **service.attached}
+        signatures = {path: list_signatures(tree) for path, tree in trees.items()}
+        return self.variables.compute_digest(signatures) if trees else ""
+
     def list_images(self) -> list[str]:
         """Return all images that services or builds use."""
         images = {image for build in self.builds.values() for image in (*build.images, *build.bases)}
@@ -261,9 +277,10 @@ class Bundle:
         """Return a digest of each variable that a service gets, or that the files use outside any
         environment."""
         service = self.services[name]
-        values = self.variables.get_values({*service.variables, *self.variables.common})
+        variables = next((part for part in self.parts if name in part.services), self).variables
+        values = variables.get_values({*service.variables, *variables.common})
         return {
-            key: self.variables.compute_digest(key, values.get(key), service.environment.get(key))
+            key: variables.compute_digest(key, values.get(key), service.environment.get(key))
             for key in sorted({*values, *service.environment})
         }
 

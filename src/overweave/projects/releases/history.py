@@ -4,13 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from copy import deepcopy
+from shlex import quote
 from typing import NamedTuple
 
-from overweave.agent.model.releases import History, Release, Version
+from overweave.agent.model.releases import (
+    ROLLBACK,
+    UP,
+    Attempt,
+    History,
+    Release,
+    Version,
+    compare_versions,
+    describe_change,
+    list_lineage,
+)
 from overweave.core.errors import Refused
 from overweave.projects.survey.facts import States, find_placement
-
-PARTS = {"images": "image", "settings": "settings", "files": "files"}
 
 
 class Author(NamedTuple):
@@ -29,7 +38,31 @@ class Target(NamedTuple):
 
 
 def find_history(states: States) -> History:
-    return max((state.record["history"] for state in states.values()), key=lambda found: found["serial"])
+    return choose_newest([state.record["history"] for state in states.values()])
+
+
+def choose_newest(histories: Collection[History]) -> History:
+    """Return the history that counts. The halves of a split fleet may have reached the same serial."""
+    return max(histories, key=lambda found: (found["serial"], found["written"]))
+
+
+def get_attempt(history: History, service: str) -> Attempt:
+    """Return the change that has left a service unfinished. Format 1 did not record which it was."""
+    return history["attempts"].get(service) or Attempt(kind=UP, host="", release=0, answers=[], former=[])
+
+
+def list_stateful(states: States) -> set[str]:
+    """Return the services that have a container which can write to a volume or a folder."""
+    placement = find_placement(states)
+    writers = {name for place in placement["data"].values() for name, _ in place["mounts"]}
+    # The first release with `up` has recorded no mounts. Its list also has those that only read.
+    writers.update(() if placement["written"] else placement["stateful"])
+    return {
+        c.service
+        for state in states.values()
+        for c in state.containers
+        if c.has_volume or c.service in writers
+    }
 
 
 def is_whole(states: States) -> bool:
@@ -43,40 +76,92 @@ def is_whole(states: States) -> bool:
     return bool(starts) and all(last and last["is_ready"] for last in starts)
 
 
-def describe_change(before: Version | None, after: Version | None) -> str:
-    """Return what differs between two versions of a service; "" for nothing."""
-    if not (before and after):
-        return "new" if after else "removed" if before else ""
-    return ", ".join(word for key, word in PARTS.items() if dict(before)[key] != dict(after)[key])
-
-
-def compare_versions(before: Mapping[str, Version], after: Mapping[str, Version]) -> dict[str, str]:
-    changes = {name: describe_change(before.get(name), after.get(name)) for name in sorted({*before, *after})}
-    return {name: change for name, change in changes.items() if change}
+def list_equal_snapshots(history: History, service: str, version: Version) -> list[int]:
+    """Return a version's snapshot, and then the others in which the service is the same, the newest first."""
+    same = (
+        versions[service]["snapshot"]
+        for versions in (history["running"], *(release["versions"] for release in history["releases"]))
+        if not describe_change(versions.get(service), version)
+    )
+    return list(dict.fromkeys((version["snapshot"], *sorted(same, reverse=True))))
 
 
 def add_release(history: History, running: dict[str, Version], author: Author) -> History:
     """Return the history after an `up` that has left these versions running."""
-    history, changes = deepcopy(history), compare_versions(history["running"], running)
-    releases = history["releases"]
-    if changes:
-        history["current"] = max((release["number"] for release in releases), default=0) + 1
-        time, who, commit = author
-        releases.append(
-            Release(
-                number=history["current"],
-                time=time,
-                who=who,
-                commit=commit,
-                changes=changes,
-                versions=running,
-            )
-        )
-    for release in releases:
-        if release["number"] == history["current"] and not compare_versions(release["versions"], running):
+    history = deepcopy(history)
+    if changes := compare_versions(history["running"], running):
+        _name_running_versions(history, author)
+        _append_release(history, running, changes, author)
+    for release in list_lineage(history)[:1]:
+        if not compare_versions(release["versions"], running):
             # A service may have moved, and only the new snapshot is on its present host.
             release["versions"] = running
-    return history | {"running": running, "releases": releases[-history["limit"] :]}
+    return history | {"running": running, "releases": _prune_releases(history), "has_returned": False}
+
+
+def _append_release(
+    history: History, versions: dict[str, Version], changes: dict[str, str], author: Author
+) -> None:
+    number = max((release["number"] for release in history["releases"]), default=0) + 1
+    history["releases"].append(
+        Release(
+            number=number,
+            time=author.time,
+            who=author.who,
+            commit=author.commit,
+            changes=changes,
+            versions=versions,
+            before=history["current"],
+            is_rolled_back=False,
+        )
+    )
+    history["current"] = number
+
+
+def _name_running_versions(history: History, author: Author) -> None:
+    """Make what runs the current release, if single services have left that. Otherwise, a rollback would
+    bring back the versions that they were rid of."""
+    lineage, running = list_lineage(history), history["running"]
+    if not lineage or not (changes := compare_versions(lineage[0]["versions"], running)):
+        return
+    if same := [release for release in lineage if not compare_versions(release["versions"], running)]:
+        _make_current(history, same[0]["number"])
+        return
+    lineage[0]["is_rolled_back"] = True
+    history["current"] = lineage[0]["before"]
+    _append_release(history, running, changes, author._replace(commit=""))
+
+
+def _prune_releases(history: History) -> list[Release]:
+    """Return the releases that stay. Those that a rollback leads to come first, and then the newest."""
+    ranked = [release["number"] for release in (*list_lineage(history), *reversed(history["releases"]))]
+    kept = list(dict.fromkeys(ranked))[: history["limit"]]
+    return [release for release in history["releases"] if release["number"] in kept]
+
+
+def _make_current(history: History, number: int) -> None:
+    """Let a kept release be the current one. The releases that this goes back over are rolled back."""
+    lineage = list_lineage(history)
+    numbers = [release["number"] for release in lineage]
+    for release in lineage[: numbers.index(number)] if number in numbers else ():
+        release["is_rolled_back"] = True
+    for release in (release for release in history["releases"] if release["number"] == number):
+        release["is_rolled_back"] = False
+        if number not in numbers:
+            release["before"] = history["current"]
+    history["current"] = number
+
+
+def record_return(history: History, target: Target, running: dict[str, Version]) -> History:
+    """Return the history after a return to ``target`` that has left these versions running."""
+    history = deepcopy(history)
+    _make_current(history, target.number)
+    for release in list_lineage(history)[:1]:
+        for name in release["versions"].keys() & target.versions.keys() & running.keys():
+            if not describe_change(release["versions"][name], target.versions[name]):
+                # The service may have moved, and only its new snapshot is on its present host.
+                release["versions"][name] = running[name]
+    return history | {"running": running, "has_returned": True}
 
 
 def choose_target(project: str, history: History, services: Sequence[str], number: int) -> Target:
@@ -85,17 +170,27 @@ def choose_target(project: str, history: History, services: Sequence[str], numbe
     releases = {release["number"]: release for release in history["releases"]}
     if number and number not in releases:
         raise _refuse_missing(project, f"has no release {number}")
+    running, unfinished = history["running"], history["unfinished"]
     if services:
         versions = {name: _choose_version(project, history, name, releases.get(number)) for name in services}
-        return Target(history["current"], versions)
-    if history["unfinished"] and not number:
-        return Target(
-            history["current"], history["running"], {*history["unfinished"]} - history["running"].keys()
-        )
-    if not (number := number or max((n for n in releases if n < history["current"]), default=0)):
+        return Target(history["current"], running | versions)
+    number = number or _find_interrupted_rollback(history)
+    if unfinished and running and not number:
+        return Target(history["current"], running, {*unfinished} - running.keys())
+    if not number and not list_lineage(history)[1:]:
         raise _refuse_missing(project, "has no earlier release")
-    versions = releases[number]["versions"]
-    return Target(number, versions, {*history["running"], *history["unfinished"]} - versions.keys())
+    release = releases[number] if number else list_lineage(history)[1]
+    return Target(
+        release["number"], release["versions"], {*running, *unfinished} - release["versions"].keys()
+    )
+
+
+def _find_interrupted_rollback(history: History) -> int:
+    """Return the release to which an unfinished rollback leads, so that the same command goes on; 0 for
+    none."""
+    attempts = (get_attempt(history, name) for name in history["unfinished"])
+    numbers = {attempt["release"] for attempt in attempts if attempt["kind"] == ROLLBACK}
+    return max(numbers.intersection(release["number"] for release in history["releases"]), default=0)
 
 
 def _choose_version(project: str, history: History, name: str, named: Release | None) -> Version:
@@ -104,10 +199,10 @@ def _choose_version(project: str, history: History, name: str, named: Release | 
     if named and name in named["versions"]:
         return named["versions"][name]
     if not named and running and name in history["unfinished"]:
-        return running
-    earlier = [
-        r["versions"].get(name) for r in reversed(history["releases"]) if r["number"] <= history["current"]
-    ]
+        attempt = get_attempt(history, name)
+        if attempt["kind"] != ROLLBACK or attempt["release"]:
+            return running
+    earlier = [release["versions"].get(name) for release in list_lineage(history)]
     present = next((index for index, found in enumerate(earlier) if not describe_change(found, running)), 0)
     for version in () if named else filter(None, earlier[present:]):
         if describe_change(version, running):
@@ -116,4 +211,6 @@ def _choose_version(project: str, history: History, name: str, named: Release | 
 
 
 def _refuse_missing(project: str, problem: str) -> Refused:
-    return Refused(f"{project} {problem}", hint="`overweave releases` lists what is kept")
+    return Refused(
+        f"{project} {problem}", hint=f"`overweave releases -p {quote(project)}` lists what is kept"
+    )

@@ -6,57 +6,96 @@ import contextlib
 import hashlib
 import os
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from overweave.agent.model.placement import ROOT
-from overweave.agent.model.shipping import FOLDER, LINK
+from overweave.agent.model.shipping import FOLDER, LINK, SavedFile, Snapshot, has_content, list_saved_files
 from overweave.agent.project.frames import ANSWER
 from overweave.agent.project.snapshots import read_snapshot, send_saved_files
 from overweave.core.compose import ComposeSource
-from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
+from overweave.inventory.compose.text import ComposeError
 from overweave.inventory.compose.variables import iter_assignments, read_variables
 from overweave.overlay.session import Session
+from overweave.projects.planning.shipment import contains_path
 from overweave.projects.reading.local_files import MAX_BYTES, SavedFiles
-from overweave.projects.reading.model import ENV_FILE, OVERRIDE_FILE, RENAMED, Bundle
+from overweave.projects.reading.model import ENV_FILE, GUARD_FILE, OVERRIDE_FILE, RENAMED, Bundle, Service
 from overweave.projects.reading.read import Reading, read_bundle
 from overweave.projects.reading.variables import PLACEHOLDER, quote_value
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.base.parsing import translate_parse_errors
 
 ORIGINALS = {renamed: name for name, renamed in RENAMED.items()}
+GENERATED = (OVERRIDE_FILE, GUARD_FILE)
+"""Each run writes these anew."""
+Snapshots = Mapping[str, Snapshot]
+"""The lists of one snapshot, by host."""
 
 
-def read_saved_bundle(
-    session: Session, project: str, hosts: Iterable[str], number: int, services: Collection[str], work: Path
-) -> Bundle:
-    """Return some services of a project as a snapshot has them. The files go into the empty, private folder
-    ``work``. Raises `Refused` unless the hosts have saved all that is needed."""
+@frozen
+class SavedProject:
+    """A snapshot's files on this machine. The ``missing`` ones were lost or changed on their hosts."""
+
+    source: ComposeSource
+    files: SavedFiles
+    hosts: Sequence[str]
+    missing: Collection[str]
+
+    def read_whole_services(self, names: Collection[str]) -> Bundle | None:
+        """Return the project with those of the services that need no missing file; None if there is none."""
+        if ENV_FILE in self.missing:
+            return None
+        try:
+            bundle = read_bundle(self.source, self.hosts, Reading(False, names, False, saved=self.files))
+        except ComposeError:
+            if self.missing:
+                return None
+            raise
+        whole = [name for name, service in bundle.services.items() if not self._lacks_files(service)]
+        if len(whole) < len(bundle.services):
+            return self.read_whole_services(whole) if whole else None
+        return replace(bundle, notes=[]) if whole else None
+
+    def _lacks_files(self, service: Service) -> bool:
+        mounted = (mount.path for mount in service.mounts.values() if mount.scope)
+        paths = (*mounted, *service.attached, *(entry["path"] for entry in service.env_files))
+        return any(contains_path(path, missing) for path in paths for missing in self.missing)
+
+
+def ask_for_snapshots(session: Session, project: str, number: int) -> Snapshots:
+    """Return the lists of the hosts that have a snapshot."""
     remote = RemoteProject(project)
-    found = session.each(hosts, lambda host: remote.call(session, host, read_snapshot, number=number)).all()
+    found = session.each(session.fleet.names, lambda host: remote.call(session, host, read_snapshot, number))
+    return {host: snapshot for host, snapshot in found.all().items() if snapshot}
+
+
+def fetch_snapshot(session: Session, project: str, snapshots: Snapshots, work: Path) -> SavedProject:
+    """Write the files of a snapshot into ``work``, a new folder inside a private one."""
+    remote, root, store = RemoteProject(project), work.resolve() / "project", work / "store"
+    store.mkdir(parents=True)
     with translate_parse_errors("a saved release can't be read", host=""):
-        snapshots = {host: s for host, s in found.items() if s and {*s["services"]} & {*services}}
-        if lost := sorted({*services}.difference(*(s["services"] for s in snapshots.values()))):
-            raise Refused(
-                f"none of these hosts has the files of {', '.join(lost)} from that release",
-                hint="name all hosts; or check out the release, and run `overweave up`",
-            )
-        (store := work / "store").mkdir()
-        for host, snapshot in snapshots.items():
-            _fetch_contents(session, remote, host, [entry[0] for entry in snapshot["files"].values()], store)
-        root = work.resolve() / "project"
+        listed = {host: list_saved_files(snapshot) for host, snapshot in snapshots.items()}
+        for host, own in listed.items():
+            _fetch_contents(session, remote, host, [file.signature for file in own.values()], store)
+        stored = {*os.listdir(store)}
+        missing = {
+            ORIGINALS.get(name, name)
+            for own in listed.values()
+            for name, file in own.items()
+            if has_content(file.signature) and file.signature not in stored and name not in GENERATED
+        }
         deepest = max((snapshot["folder"] for snapshot in snapshots.values()), key=len)
         folder = _require_within(root, root / os.path.relpath(deepest, ROOT))
-        files = {path: entry for snapshot in snapshots.values() for path, entry in snapshot["files"].items()}
+        files = {path: file for own in listed.values() for path, file in own.items()}
         attributes = _write_files(files, store, root, folder)
         env_file = (root / "variables") if (folder / ENV_FILE).exists() else folder / ENV_FILE
-        text = _merge_env_files([store / _get_name(s["files"][ENV_FILE][0]) for s in snapshots.values()])
-    env_file.write_bytes(text.encode(errors="surrogateescape"))
-    reading = Reading(False, services, adds_dependencies=False, saved=SavedFiles(root, attributes))
-    return read_bundle(
-        ComposeSource(folder, project=project, env_files=(env_file,)), session.fleet.names, reading
-    )
+        if ENV_FILE not in missing:
+            text = _merge_env_files([store / _get_name(own[ENV_FILE].signature) for own in listed.values()])
+            env_file.write_bytes(text.encode(errors="surrogateescape"))
+    source = ComposeSource(folder, project=project, env_files=(env_file,))
+    return SavedProject(source, SavedFiles(root, attributes), session.wanted.names, missing)
 
 
 def _get_name(signature: str) -> str:
@@ -91,7 +130,7 @@ def _fetch_contents(
 
 
 def _write_files(
-    files: Mapping[str, Any], store: Path, root: Path, folder: Path
+    files: Mapping[str, SavedFile], store: Path, root: Path, folder: Path
 ) -> dict[Path, tuple[int, int, int]]:
     """Give the user's files their paths, and return the mode, the owner and the group of each."""
     attributes, links = {}, {}

@@ -2,71 +2,131 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 
-from overweave.projects.change.options import UpOptions
+from overweave.agent.model.releases import Attempt, compare_versions
+from overweave.projects.data.rules import Answer
+from overweave.projects.planning.decisions import Decisions
 from overweave.projects.planning.outcomes import find_last_deployment
+from overweave.projects.planning.packing import pack_part
+from overweave.projects.planning.shipment import Shipment
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
 
-from .history import Author, find_history, is_whole
-from .steps import BeginRelease, EndRelease, Subjects
+from .history import Author, Target, find_history, is_whole
+from .steps import AddRelease, BeginRelease, EndRelease, RecordReturn, Subjects
 
 WHY = "a rollback needs it"
 
 
-def _make_beginning(project: RemoteProject, states: States, changing: Collection[str]) -> BeginRelease:
+def _make_beginning(project: RemoteProject, states: States, attempts: Mapping[str, Attempt]) -> BeginRelease:
     unrecorded = None
     if not find_history(states)["running"] and is_whole(states):
         built = {name for state in states.values() for name in state.record["built"]}
-        unrecorded = Subjects(find_placement(states)["services"], {}, sorted(built))
+        unrecorded = Subjects(find_placement(states)["services"], names=sorted(built))
     last = find_last_deployment(states)
     deployer = Author(last["time"], last["who"]) if last else Author(0, "")
     holders = [name for name, state in states.items() if state.has_record]
-    return BeginRelease(
-        next(iter(holders or states)), WHY, project, holders, sorted(changing), unrecorded, deployer
-    )
+    return BeginRelease(next(iter(holders or states)), WHY, project, holders, attempts, unrecorded, deployer)
 
 
 def plan_first_release(project: RemoteProject, states: States) -> Stage:
     """Return the stage that makes a release of what runs, if the project has none."""
-    begin = _make_beginning(project, states, ())
+    begin = _make_beginning(project, states, {})
     return Stage("former release", (begin,) if begin.unrecorded else ())
 
 
 def plan_release_stages(
-    bundle: Bundle,
-    states: States,
-    hosts: Mapping[str, Sequence[str]],
-    placed: Collection[str],
-    changing: Collection[str],
-    options: UpOptions,
-    *,
-    has_changes: bool,
+    decided: Decisions, placed: Collection[str], starting: Collection[str], *, has_changes: bool
 ) -> tuple[Stage, Stage]:
-    """Return the stages before a run's first change and after its last. The run starts the ``changing``
+    """Return the stages before a run's first change and after its last. The run starts the ``starting``
     services, and afterwards the ``placed`` ones exist."""
-    history, target = find_history(states), options.targets.get(bundle.name)
-    is_open = hosts.keys() & history["unfinished"] or history["running"].keys() - {*placed}
-    has_other_limit = history["serial"] and options.kept_releases not in (0, history["limit"])
-    if not (has_changes or is_open or has_other_limit or (target and target.number != history["current"])):
+    history, former = find_history(decided.states), find_placement(decided.states)["services"]
+    moving = {
+        name
+        for name, hosts in decided.hosts.items()
+        if name in former and {*hosts} != {*former[name]}.difference(decided.intent.away)
+    }
+    has_changes = has_changes or bool(moving)
+    if not (has_changes or _is_history_outdated(decided, placed)):
         return Stage("former release", ()), Stage("release", ())
-    host = next(iter(hosts.values()), list(states))[0]
-    begin = _make_beginning(bundle.remote, states, changing)
-    mounted = {name: list(service.volume_images.values()) for name, service in bundle.services.items()}
-    end = EndRelease(
+    attempts = {name: _make_attempt(decided, name) for name in sorted({*starting, *moving})}
+    begin = _make_beginning(decided.bundle.remote, decided.states, attempts)
+    has_former = has_changes and (history["running"] or begin.unrecorded)
+    return Stage("former release", (begin,) if has_former else ()), Stage(
+        "release", (_make_end(decided, placed),)
+    )
+
+
+def _is_history_outdated(decided: Decisions, placed: Collection[str]) -> bool:
+    """Return whether the history must be written even if no service changes."""
+    history, intent = find_history(decided.states), decided.intent
+    if decided.hosts.keys() & history["unfinished"] or history["running"].keys() - {*placed}:
+        return True
+    if not (target := intent.target):
+        return bool(history["serial"]) and intent.kept_releases not in (0, history["limit"])
+    running = {name: version for name, version in history["running"].items() if name in target.versions}
+    return target.number != history["current"] or bool(compare_versions(running, target.versions))
+
+
+def _make_attempt(decided: Decisions, service: str) -> Attempt:
+    given, data = decided.intent.choices.list_answers([service]), decided.data
+    is_moved = service in data.moving or any(name == service for _, name in data.replaced)
+    relevant = (Answer.MOVE, Answer.USE, Answer.EMPTY) if is_moved else (Answer.USE, Answer.EMPTY)
+    cause = decided.intent.cause
+    return Attempt(
+        kind=cause.kind,
+        host=cause.host,
+        release=cause.release,
+        answers=[answer.value for answer in relevant if answer in given],
+        former=find_placement(decided.states)["services"].get(service, []),
+    )
+
+
+def _make_end(decided: Decisions, placed: Collection[str]) -> EndRelease:
+    bundle, intent, holders = decided.bundle, decided.intent, list(decided.states)
+    host = next(iter(decided.hosts.values()), holders)[0]
+    if intent.target:
+        return RecordReturn(
+            host,
+            WHY,
+            bundle.remote,
+            holders,
+            finished={*decided.hosts, *intent.target.removed},
+            placed=sorted(placed),
+            target=intent.target,
+            moved=list(_list_moved_parts(decided, intent.target)),
+            refetched=intent.refetched,
+        )
+    return AddRelease(
         host,
         WHY,
         bundle.remote,
-        list(states),
-        Subjects(hosts, mounted, bundle.list_images()),
-        sorted(placed),
-        target,
-        Author(options.time, options.who),
-        bundle.path,
-        options.kept_releases,
+        holders,
+        finished={*decided.hosts},
+        placed=sorted(placed),
+        subjects=_describe_subjects(decided, bundle, {}),
+        author=Author(intent.time, intent.who),
+        folder=bundle.path,
+        limit=intent.kept_releases,
     )
-    has_former = has_changes and (history["running"] or begin.unrecorded)
-    return Stage("former release", (begin,) if has_former else ()), Stage("release", (end,))
+
+
+def _list_moved_parts(decided: Decisions, target: Target) -> Iterator[Subjects]:
+    """Yield the parts that have a service on a host which lacks its snapshot."""
+    for part in decided.bundle.list_parts(decided.hosts.keys()):
+        if any({*decided.hosts[name]} - {*target.versions[name]["hosts"]} for name in part.services):
+            hosts = {host for name in part.services for host in decided.hosts[name]}
+            yield _describe_subjects(decided, part, {host: pack_part(decided, part, host) for host in hosts})
+
+
+def _describe_subjects(decided: Decisions, part: Bundle, shipments: Mapping[str, Shipment]) -> Subjects:
+    return Subjects(
+        hosts={name: decided.hosts[name] for name in part.services},
+        mounted={name: list(service.volume_images.values()) for name, service in part.services.items()},
+        names=part.list_images(),
+        sources={name: part.digest_sources(name) for name in part.services},
+        shipments=shipments,
+    )

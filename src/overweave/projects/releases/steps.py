@@ -4,29 +4,53 @@ from __future__ import annotations
 
 import contextlib
 import subprocess
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field
 
-from overweave.agent.model.releases import History, HostVersion, Version
+from overweave.agent.model.releases import (
+    UNDO,
+    Attempt,
+    History,
+    HostVersion,
+    Version,
+    describe_change,
+    list_versions,
+)
 from overweave.agent.project.inspection import read_history
+from overweave.agent.project.kept_files import receive_snapshot
 from overweave.agent.project.releases import update_history
 from overweave.agent.project.snapshots import save_snapshot
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
+from overweave.projects.planning.shipment import Shipment
 from overweave.projects.steps.base import ProjectStep
 from overweave.remote.steps.context import StepContext
 
-from .history import Author, Target, add_release
+from .history import Author, Target, add_release, choose_newest, record_return
 
 
 @frozen
 class Subjects:
-    """The services of which a snapshot is taken: their ``hosts``, the images that they mount, and the
-    ``names`` of all the project's images."""
+    """The services of which a snapshot is taken.
+
+    - ``mounted``: the images that each one mounts; ``names`` has all the project's images.
+    - ``sources``: each one's `Version.sources`.
+    - ``shipments``: each host's files, if they are not those that it has in the project's folder.
+    """
 
     hosts: Mapping[str, Sequence[str]]
-    mounted: Mapping[str, Sequence[str]]
-    names: Sequence[str]
+    mounted: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    names: Sequence[str] = ()
+    sources: Mapping[str, str] = field(default_factory=dict)
+    shipments: Mapping[str, Shipment] = field(default_factory=dict)
+
+
+def _choose_snapshot_number(history: History) -> int:
+    """Return a new number. It is a time, because the halves of a split fleet must not take the same."""
+    return max(
+        time.time_ns() // 1_000_000, *(version["snapshot"] + 1 for version in list_versions(history)), 0
+    )
 
 
 @frozen
@@ -37,13 +61,20 @@ class ReleaseStep(ProjectStep):
 
     def _read_history(self, context: StepContext) -> History:
         found = context.each(self.holders, lambda host: self.project.call(context, host, read_history))
-        history: History = max(found.values(), key=lambda history: history["serial"])
-        return history
+        return choose_newest(found.values())
 
     def _take_snapshot(self, context: StepContext, number: int, subjects: Subjects) -> dict[str, Version]:
+        """Return the versions of those services that have been started."""
+
         def save_on_host(host: str) -> dict[str, HostVersion]:
             own = {n: subjects.mounted.get(n, ()) for n, hosts in subjects.hosts.items() if host in hosts}
-            return self.project.call(context, host, save_snapshot, number=number, services=own)
+            if not (shipment := subjects.shipments.get(host)):
+                return self.project.call(context, host, save_snapshot, number, own)
+            with self.project.open(
+                context, host, receive_snapshot, shipment.wanted_files, number, own
+            ) as request:
+                described: dict[str, HostVersion] = request.send_files(shipment.files)
+                return described
 
         versions: dict[str, Version] = {}
         hosts = [host for host in self.holders if any(host in own for own in subjects.hosts.values())]
@@ -53,6 +84,7 @@ class ReleaseStep(ProjectStep):
                     snapshot=number,
                     settings=parts["settings"],
                     files=parts["files"],
+                    sources=subjects.sources.get(name, ""),
                     images={},
                     names=list(subjects.names),
                     hosts=[],
@@ -65,22 +97,21 @@ class ReleaseStep(ProjectStep):
         return versions
 
     def _write_history(self, context: StepContext, history: History, *, prunes: bool) -> None:
-        following = history | {"serial": history["serial"] + 1}
+        following = history | {"serial": history["serial"] + 1, "written": time.time()}
         context.each(
-            self.holders,
-            lambda host: self.project.call(context, host, update_history, history=following, prunes=prunes),
+            self.holders, lambda host: self.project.call(context, host, update_history, following, prunes)
         )
 
 
 @frozen
 class BeginRelease(ReleaseStep):
-    """Keep the images that run, and note that the ``changing`` services may differ from their release.
+    """Keep the images that run, and note the ``attempts`` after which services may differ from their release.
 
     A project that has no history yet gets a first release of what runs: the ``unrecorded`` services, which
     ``deployer`` has started.
     """
 
-    changing: Sequence[str]
+    attempts: Mapping[str, Attempt]
     unrecorded: Subjects | None
     deployer: Author
 
@@ -90,44 +121,76 @@ class BeginRelease(ReleaseStep):
     def run(self, context: StepContext) -> None:
         history = self._read_history(context)
         if self.unrecorded:
-            running = self._take_snapshot(context, history["serial"] + 1, self.unrecorded)
+            running = self._take_snapshot(context, _choose_snapshot_number(history), self.unrecorded)
             history = add_release(history, running, self.deployer)
-        history["unfinished"] = sorted({*history["unfinished"], *self.changing})
+        for name, attempt in self.attempts.items():
+            if not (earlier := history["attempts"].get(name)):
+                history["attempts"][name] = attempt
+            elif attempt["kind"] != UNDO:
+                history["attempts"][name] = attempt | {"former": earlier["former"]}
+        history["unfinished"] = sorted({*history["unfinished"], *self.attempts})
         self._write_history(context, history, prunes=False)
 
 
 @frozen
 class EndRelease(ReleaseStep):
-    """Record what the ``subjects`` run now: a new release from ``folder``, or the ``target`` of a return.
-    Services that are not ``placed`` any more are forgotten. A ``limit`` of 0 keeps the former one."""
+    """Record that the ``finished`` services are whole, and forget those that are not ``placed`` any more."""
 
-    subjects: Subjects = field(repr=False)
+    finished: Collection[str]
     placed: Sequence[str]
-    target: Target | None = field(repr=False)
-    author: Author
-    folder: str
-    limit: int
 
     def __str__(self) -> str:
         return f"record the release of {self.project.name}"
 
+    def _list_staying(self, history: History) -> dict[str, Version]:
+        return {name: version for name, version in history["running"].items() if name in self.placed}
+
+    def _close_history(self, context: StepContext, history: History) -> None:
+        unfinished = sorted({*history["unfinished"]}.intersection(self.placed).difference(self.finished))
+        attempts = {name: attempt for name, attempt in history["attempts"].items() if name in unfinished}
+        self._write_history(context, history | {"unfinished": unfinished, "attempts": attempts}, prunes=True)
+
+
+@frozen
+class AddRelease(EndRelease):
+    """Make a release of what the ``subjects`` run now, from ``folder``. A ``limit`` of 0 keeps the former."""
+
+    subjects: Subjects = field(repr=False)
+    author: Author
+    folder: str
+    limit: int
+
     def run(self, context: StepContext) -> None:
         history = self._read_history(context)
-        history["limit"], number = self.limit or history["limit"], history["serial"] + 1
-        versions = self._take_snapshot(context, number, self.subjects)
-        others = {name: version for name, version in history["running"].items() if name in self.placed}
-        if self.target:
-            returned = {
-                name: self.target.versions[name] | {"snapshot": number, "hosts": list(hosts)}
-                for name, hosts in self.subjects.hosts.items()
-            }
-            history |= {"running": others | returned, "current": self.target.number}
-        else:
-            author = self.author._replace(commit=_describe_commit(self.folder))
-            history = add_release(history, others | versions, author)
-        finished = {*self.subjects.hosts, *(self.target.removed if self.target else ())}
-        history["unfinished"] = sorted({*history["unfinished"]}.intersection(self.placed) - finished)
-        self._write_history(context, history, prunes=True)
+        history["limit"] = self.limit or history["limit"]
+        versions = self._take_snapshot(context, _choose_snapshot_number(history), self.subjects)
+        author = self.author._replace(commit=_describe_commit(self.folder))
+        self._close_history(context, add_release(history, self._list_staying(history) | versions, author))
+
+
+@frozen
+class RecordReturn(EndRelease):
+    """Record that the services have the ``target``'s versions. The ``moved`` ones get new snapshots on their
+    present hosts, and the ``refetched`` ones may have other images."""
+
+    target: Target = field(repr=False)
+    moved: Sequence[Subjects] = field(repr=False)
+    refetched: Collection[str]
+
+    def run(self, context: StepContext) -> None:
+        history = self._read_history(context)
+        running, number = self._list_staying(history), _choose_snapshot_number(history)
+        for name, version in self.target.versions.items():
+            # A service whose hosts are away gets its version when they are back.
+            is_awaited = name in running and describe_change(running[name], version)
+            running |= {name: version} if name in self.finished or is_awaited else {}
+        for index, subjects in enumerate(self.moved):
+            found = self._take_snapshot(context, number + index, subjects)
+            for name, hosts in subjects.hosts.items():
+                running[name] = running[name] | {"snapshot": number + index, "hosts": list(hosts)}
+                if name in found and name in self.refetched:
+                    running[name]["images"] = found[name]["images"]
+        self._close_history(context, record_return(history, self.target, running))
 
 
 def _describe_commit(folder: str) -> str:

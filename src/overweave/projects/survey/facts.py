@@ -224,3 +224,22 @@ def find_placement(states: States) -> Placement:
 def is_deployed(states: States) -> bool:
     """Return whether `up` has started a project. Its only record may be one that can't be read."""
     return bool(find_placement(states)["serial"]) or any(state.damage for state in states.values())
+
+
+def survey_project(session: Session, project: str) -> States:
+    """Return one project on all hosts."""
+    surveys = session.each(session.fleet.names, lambda host: survey_host(session, host)).all()
+    return {host: found.get_state(project) for host, found in surveys.items()}
+
+
+def list_service_ids(states: States, service: str) -> set[str]:
+    """Return the IDs of a service's containers on all hosts."""
+    return {container.id for state in states.values() for container in state.list_containers(service)}
+
+
+def survey_started_projects(session: Session) -> dict[str, States]:
+    """Return all projects that `up` has started, or whose records can't be read. Every host must answer."""
+    projects = group_by_project(
+        session.each(session.fleet.names, lambda host: survey_host(session, host)).all()
+    )
+    return {name: states for name, states in projects.items() if is_deployed(states)}

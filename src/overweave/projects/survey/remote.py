@@ -191,10 +191,10 @@ class Request(Generic[Answer]):
                     self._run.progress(self._host, Activity(f"{what}: {sent >> 20}{total} MB copied"))
             self.send(END)
 
-    def send_files(self, files: Mapping[str, LocalFile]) -> None:
-        """Send those of the files that the host asks for, and wait for the request's end."""
+    def send_files(self, files: Mapping[str, LocalFile]) -> Any:
+        """Send those of the files that the host asks for, and return the request's answer."""
         self.send_streams((files[path].read_chunks() for path in self.expect(NEED) if path in files), "files")
-        self.expect(ANSWER)
+        return self.expect(ANSWER)
 
     def _decode(self, data: bytes) -> Any:
         try:

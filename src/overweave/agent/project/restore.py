@@ -1,0 +1,119 @@
+"""Restores a backup into a service that nobody can reach."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import time
+from typing import TYPE_CHECKING, Any
+
+from overweave.agent.model.needs import SERVER
+from overweave.agent.model.placement import PARTIAL
+
+from .frames import BUSY, NEED, NOTE, Failure, send_frame
+from .overrides import override_services
+from .places import compute_fingerprint
+from .ports import is_listening
+from .project import OUTPUT_LINES, HostProject, receive_input, run_program
+from .waiting import Expectation, await_container
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+ISOLATION = (
+    "network_mode: none",
+    'restart: "no"',
+    *(f"{key}: !reset null" for key in ("networks", "ports", "links", "depends_on", "mac_address", "labels")),
+)
+"""Without its labels, no proxy knows the container. It stays stopped after a power loss."""
+RESTORE_SCRIPT = """\
+sh -c "$1" 2>&1 > /dev/null
+status=$? unread=
+[ "$status" != 0 ] || unread=$(wc -c 2> /dev/null)
+printf '\\n%s %s' "$status" "$unread"
+"""
+"""Prints the command's errors, its exit code, and how many bytes it has left unread."""
+STOP_SECONDS = 60
+"""The least time for a database to write what it has restored."""
+RETRY_HINT = "no client has reached it. Correct the cause, and run the same command again"
+
+
+def restore_backup(
+    project: HostProject, service: str, command: str, size: int, keys: Sequence[str], seconds: float
+) -> None:
+    """Start a service without any network, give the tool's stream of ``size`` bytes to a shell command in it,
+    and stop it. The data of these ``keys`` counts as unfinished until that has succeeded."""
+    project.record["data"].update(dict.fromkeys(keys, PARTIAL))
+    project.save_record()
+    _remove_containers(project, service)
+    try:
+        container = _start_isolated(project, service, seconds)
+        before = _fingerprint_data(container)
+        _feed_command(container["Id"], command, size)
+        grace = max(STOP_SECONDS, container["Config"].get("StopTimeout") or 0)
+        run_program(f"{service} can't be stopped", "docker", "stop", f"-t={grace}", container["Id"])
+        if before and before == _fingerprint_data(container):
+            raise Failure(f"the restore has changed nothing in the data of {service}", "", RETRY_HINT)
+    except BaseException:
+        # Its anonymous volumes are new, and would be handed on to the next container.
+        _remove_containers(project, service, "--volumes")
+        raise
+    for key in keys:
+        del project.record["data"][key]
+    project.save_record()
+
+
+def _remove_containers(project: HostProject, service: str, *options: str) -> None:
+    if ids := [entry["Id"] for entry in project.list_entries([service])]:
+        run_program("the containers can't be removed", "docker", "rm", "--force", *options, *ids)
+
+
+def _start_isolated(project: HostProject, service: str, seconds: float) -> Any:
+    """Start one container of a service, and return its description once it serves."""
+    command = ("docker", "compose", "up", "--no-build", "--pull=never", "--no-deps", "--detach")
+    with override_services(project, {service: ISOLATION}) as variables:
+        run_program(
+            f"Compose can't start {service}",
+            *(*command, f"--scale={service}=1", "--", service),
+            folder=project.record["folder"],
+            variables=variables,
+        )
+    (container_id,) = (entry["Id"] for entry in project.list_entries([service]))
+    deadline = time.monotonic() + seconds
+    while True:
+        await_container(project, container_id, service, Expectation(SERVER), deadline - time.monotonic())
+        container = project.engine.get(f"/containers/{container_id}/json")
+        if container["State"]["Status"] != "running":
+            raise Failure(f"service {service} has ended before its restore")
+        # The stock images of databases first run a server of their own for the set-up, which passes a health
+        # check, and does not listen.
+        ports = container["Config"].get("ExposedPorts") or ()
+        if not any(port.endswith("/tcp") for port in ports) or is_listening(project, container_id):
+            return container
+        if time.monotonic() > deadline:
+            raise Failure(f"service {service} listens on no port after {seconds:g} s (--timeout)")
+        send_frame(BUSY, f"waiting: {service} does not listen yet")
+        time.sleep(0.5)
+
+
+def _fingerprint_data(container: Any) -> list[str]:
+    """Return a fingerprint of each writable mount; none if the service is just changing them."""
+    with contextlib.suppress(FileNotFoundError):
+        return [
+            compute_fingerprint(m["Source"]) for m in container["Mounts"] or () if m["RW"] and m["Source"]
+        ]
+    return []
+
+
+def _feed_command(container_id: str, command: str, size: int) -> None:
+    send_frame(NEED, size)
+    words = ("docker", "exec", "-i", container_id, "sh", "-c", RESTORE_SCRIPT, "sh", command)
+    errors, _, summary = receive_input("the restore can't run", *words).rpartition("\n")
+    lines = errors.splitlines()[-OUTPUT_LINES:]
+    status, unread = (*re.findall(r"\d+", summary), "", "")[:2]
+    if status != "0":
+        raise Failure(f"the restore has exited with {status or 'no code'}", "\n".join(lines), RETRY_HINT)
+    if unread == str(size):
+        raise Failure("the restore has not read the backup from its standard input", "", RETRY_HINT)
+    for line in lines:
+        send_frame(NOTE, f"warning: the restore says: {line}")

@@ -1,0 +1,89 @@
+"""The steps of the runbook `fail-over`, which are no tasks of their own."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from overweave.cli.execution.changes import (
+    CHANGE_OPTIONS,
+    INSTRUCTIONS,
+    perform_change,
+    report_outcome,
+    report_plan,
+    survey_releases,
+)
+from overweave.cli.execution.executor import FleetContext
+from overweave.cli.execution.options import HOSTS, Options, exit_unless
+from overweave.cli.execution.projects import Selection
+from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.projects.change.answers import find_host_name
+from overweave.projects.change.kinds import Survey, find_lost_service, for_catching_up, for_fail_over
+from overweave.projects.change.model import Instructions
+from overweave.projects.planning.intent import Restore
+from overweave.projects.survey.facts import survey_started_projects
+
+NO_SELECTION = Selection(None, "", None)
+
+
+def _make_options(c: FleetContext, inventory: str | None, *, yes: bool) -> Options:
+    return replace(CHANGE_OPTIONS, task=c.task_name, inventory=inventory, yes=yes)
+
+
+def _survey_service(run: TaskRun, service: str, selection: Selection) -> Survey:
+    """Survey the projects that SERVICE or PROJECT/SERVICE may belong to."""
+    selection = selection._replace(name=selection.name or service.rpartition("/")[0])
+    names = selection.list_names(run.session.wanted)
+    projects = survey_started_projects(run.session)
+    meant = {name: states for name, states in projects.items() if name in names or not names}
+    return survey_releases(run, meant, selection)
+
+
+def require_lost_service(
+    c: FleetContext,
+    host: str,
+    service: str,
+    inventory: str | None = None,
+    selection: Selection = NO_SELECTION,
+) -> None:
+    """Raise `Refused` unless a service is placed on a host, and that host does not answer."""
+    with start_run(c, replace(HOSTS, inventory=inventory, skip_unreachable=True)) as run:
+        lost = find_host_name("", host, run.session.wanted)
+        find_lost_service(_survey_service(run, service, selection), lost, service)
+
+
+def restore_elsewhere(
+    c: FleetContext,
+    host: str,
+    service: str,
+    to: str,
+    backup: str,
+    command: str,
+    *,
+    selection: Selection = NO_SELECTION,
+    instructions: Instructions = INSTRUCTIONS,
+    inventory: str | None = None,
+    yes: bool = False,
+    dry_run: bool = False,
+) -> None:
+    """Shut a lost host out, and start its service on another. Nobody reaches the service until the shell
+    ``command`` has restored the backup in it."""
+    options = replace(_make_options(c, inventory, yes=yes), dry_run=dry_run, skip_unreachable=True)
+    with start_run(c, options) as run:
+        restore = Restore(service, Path(backup), command)
+        change = for_fail_over(_survey_service(run, service, selection), host, to, restore, instructions)
+        outcome = perform_change(c, run, change)
+        if dry_run:
+            report_plan(run, outcome)
+            return
+        report_outcome(run, outcome, "fail-over", [change.result])
+    exit_unless(outcome.is_healthy)
+
+
+def catch_up(c: FleetContext, inventory: str | None = None, *, yes: bool = False) -> None:
+    """Give the hosts that have missed changes the releases that the others run."""
+    with start_run(c, _make_options(c, inventory, yes=yes)) as run:
+        survey = survey_releases(run, survey_started_projects(run.session), NO_SELECTION)
+        outcome = perform_change(c, run, for_catching_up(survey, INSTRUCTIONS))
+        report_outcome(run, outcome, "rollback")
+    exit_unless(outcome.is_healthy)

@@ -1,0 +1,189 @@
+"""What the tasks that change projects share: their options, the questions to the user, and the report."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from rich.console import Group
+from rich.text import Text
+
+from overweave.cli.report import data, findings_text, plan_text, text
+from overweave.cli.report.projects import (
+    placements_to_json,
+    render_outcomes,
+    render_placements,
+    summarize_placements,
+)
+from overweave.cli.report.serialise import build_json_report
+from overweave.cli.report.stranded import describe_stranded
+from overweave.cli.report.truncation import MAX_REMINDER_LENGTH, summarize_containers
+from overweave.core.errors import UsageError
+from overweave.core.wording import format_count
+from overweave.inventory.compose.read import read_project_name
+from overweave.projects.change.kinds import Survey
+from overweave.projects.change.model import Change
+from overweave.projects.change.model import Instructions as Instructions
+from overweave.projects.releases.advice import advise_on_catching_up
+from overweave.projects.releases.history import find_history
+from overweave.projects.steps.services import ServiceStep
+from overweave.projects.survey.facts import States, survey_drains, survey_project
+from overweave.remote.steps import Plan
+from overweave.remote.steps.packages import list_docker_install_hosts
+
+from .executor import FleetContext
+from .options import CHANGING, exit_unless
+from .projects import UPDATE_HELP, Selection, choose_sources
+from .runner import TaskRun
+from .session import confirm, describe_current_run
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from overweave.projects.change.plan import ChangePlan
+    from overweave.projects.change.run import Outcome
+
+CHANGE_OPTIONS = CHANGING.plus("skip_unreachable")
+INSTRUCTIONS = Instructions()
+INSTRUCTION_HELP = UPDATE_HELP | {
+    "place": "the hosts of a service, as in api=web1,web2 or PROJECT/api=web1; repeat it for more services",
+    "remove-orphans": "remove the containers of services that are no longer active in the files",
+    "move-data": "stop this service if it changes its host or its volume, and copy its data; the source "
+    "stays. "
+    "Without a name: all such services",
+    "use-data": "let this service go on with the data that lies on its host, such as a restored backup",
+    "start-empty": "let this service start without the data that it had; a copy on its host is set aside",
+    "leave-data": "let services go on without the data that is not moved: with --place, only the services "
+    "that it names and those tied to them",
+    "replace-files": "give the hosts your version of this mounted file or folder, also where they have "
+    "written "
+    "their own; that is set aside",
+    "delete-files": "take the files that you no longer have out of this writable folder; they are set aside",
+}
+
+
+def survey_releases(run: TaskRun, projects: Mapping[str, States], selection: Selection) -> Survey:
+    """Return what a change from the kept releases of these projects goes by."""
+    session, sources = run.session, {}
+    # Such a change needs no files. They only stand in for what the hosts have lost.
+    with contextlib.suppress(UsageError):
+        sources = {read_project_name(s): s for s in choose_sources(session.wanted, selection, warns=False)}
+    away = [name for name in session.wanted.names if name not in session.fleet.names]
+    return Survey(session.wanted, projects, sources, survey_drains(session), away)
+
+
+def perform_change(c: FleetContext, run: TaskRun, change: Change) -> Outcome:
+    """Run a change with the user at hand, or only plan it."""
+    # Imported late: `up` does that while the hosts answer.
+    from overweave.projects.change.run import Operator, run_change
+
+    operator = Operator(
+        describe_current_run(run.options.task).who, _Dialogue(run).confirm_plan, describe_stranded
+    )
+    outcome = run_change(run.session, change, operator, dry_run=run.options.dry_run)
+    if run.skipped and not run.options.dry_run:
+        run.comebacks.update(_list_comebacks(c, run, outcome.planned))
+    return outcome
+
+
+class _Dialogue:
+    """Shows the first plan of a change, and asks about it. Of later ones, it asks only about new
+    interruptions."""
+
+    def __init__(self, run: TaskRun) -> None:
+        self._run, self._seen = run, set[tuple[str, str]]()
+        self._places: object = None
+        # The plan that installs Docker announces a second one.
+        self._is_announced = False
+
+    def confirm_plan(self, planned: ChangePlan, plan: Plan) -> None:
+        from overweave.cli.commands.overlay import asking
+
+        run, is_first = self._run, not self._seen
+        stages = (
+            replace(stage, steps=tuple(s for s in stage.steps if (s.host, str(s)) not in self._seen))
+            for stage in plan.stages
+        )
+        new = Plan(tuple(stage for stage in stages if stage.steps))
+        self._seen.update((step.host, str(step)) for step in plan.steps)
+        self._show_news(planned, new)
+        asking(run.session, yes=run.options.yes, stderr=run.files.on_stdout, prints=False)(new)
+        stopped = [(name, s.host) for s in new.steps if isinstance(s, ServiceStep) for name in s.restarts]
+        if planned.change.question and is_first and any(project.changes for project in planned.projects):
+            confirm(planned.change.question, yes=run.options.yes)
+        elif stopped:
+            names = summarize_containers(stopped, MAX_REMINDER_LENGTH)
+            question = f"Let {format_count(len(stopped), 'running container')} restart or stop?"
+            confirm(f"These may restart or stop: {names}.", yes=run.options.yes, prompt=question)
+
+    def _show_news(self, planned: ChangePlan, new: Plan) -> None:
+        from overweave.projects.change.networks import list_warnings
+
+        run, places = self._run, [(project.places, project.notes) for project in planned.projects]
+        is_disturbing = any(step.restarts or step.destructive for step in new.steps)
+        if self._is_announced or places != self._places or is_disturbing:
+            warnings = findings_text.render_findings(list_warnings(planned, run.session.found))
+            run.print(Group(*warnings, plan_text.render_applied_plan(new, run.session.fleet.names)))
+            if places != self._places:
+                run.print(summarize_placements(planned.projects))
+            if self._places is None:
+                for note in planned.change.notes:
+                    run.print(_render_note(note))
+            self._places, self._is_announced = places, bool(list_docker_install_hosts(new.steps))
+
+
+def _render_note(note: str) -> Text:
+    return Text(f"warning: {note}", style="yellow")
+
+
+def _list_comebacks(c: FleetContext, run: TaskRun, planned: ChangePlan) -> dict[str, str]:
+    """Return the command that brings each skipped host back."""
+    hosts = ("-H", ",".join(c.host_names)) if c.host_names else ()
+    inventory = ("--inventory", run.options.inventory) if run.options.inventory else ()
+    histories = {p.name: find_history(survey_project(run.session, p.name)) for p in planned.projects}
+    updates = dict.fromkeys(advise_on_catching_up(name, history) for name, history in histories.items())
+    skipped = run.skipped.names if run.skipped and updates else ()
+    return dict.fromkeys(skipped, " && ".join(updates)) | {
+        host.name: shlex.join(("overweave", "add-host", host.name, *hosts, *inventory))
+        for host in planned.lost_hosts
+    }
+
+
+def report_plan(run: TaskRun, outcome: Outcome) -> None:
+    """Show what a change would do."""
+    projects, notes = outcome.planned.projects, map(_render_note, outcome.planned.change.notes)
+    run.show(
+        Group(run.render_plan(outcome.plan, outcome.warnings), *render_placements(projects), *notes),
+        data.plan(
+            outcome.plan,
+            findings=(*outcome.findings, *outcome.warnings),
+            placements=placements_to_json(projects),
+        ),
+    )
+
+
+def report_outcome(
+    run: TaskRun, outcome: Outcome, kind: str, lines: Sequence[str] = (), **fields: Any
+) -> None:
+    """Show what a change has done, followed by some ``lines``. The JSON report is of this ``kind``, and also
+    has the ``fields``. Exits if the networks' proof has failed."""
+    from overweave.cli.report.check import check_data, check_text
+
+    verdict, proof = outcome.verdict, outcome.proof
+    report = build_json_report(
+        kind,
+        **fields,
+        placements=placements_to_json(outcome.planned.projects),
+        **data.applied_plan_to_json(outcome.plan, proof, run.progress.seconds),
+        outcomes=outcome.services,
+        check=verdict and check_data.verdict_to_json(verdict),
+    )
+    if proof and proof.failed:
+        run.show(text.render_proof(proof), report)
+        run.progress("", f"{proof.summary}; no service was started")
+        exit_unless(False)
+    shown = [check_text.render_verdict(verdict)] if verdict else []
+    run.show(Group(*shown, *render_outcomes(outcome.services), *map(Text, lines)), report)

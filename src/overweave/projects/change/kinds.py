@@ -1,0 +1,321 @@
+"""Makes the `Change` of each task. Apart from reading the user's files, this is pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from shlex import quote
+from typing import NamedTuple
+
+from overweave.agent.model.placement import Drain
+from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN, UP, compare_versions
+from overweave.core.compose import ComposeSource
+from overweave.core.errors import Refused, UsageError
+from overweave.core.grouping import group_by_key
+from overweave.core.model import Fleet
+from overweave.inventory.compose.read import require_distinct_projects
+from overweave.projects.data.backups import require_backup, warn_of_command
+from overweave.projects.hosts import drain
+from overweave.projects.planning.intent import Cause, Restore
+from overweave.projects.planning.placement import Wishes
+from overweave.projects.reading.read import Reading, read_bundle
+from overweave.projects.releases.history import (
+    Target,
+    choose_target,
+    find_history,
+    get_attempt,
+    list_stateful,
+)
+from overweave.projects.survey.facts import States, find_placement
+
+from .answers import find_host_name, find_service, parse_socket_users, read_choices, read_typed_places
+from .model import Change, Checkout, HostMark, Instructions, Kept, Networks
+
+NO_MIGRATION = "a rollback undoes no migration, and runs no job: the data stays as it is"
+
+
+class UpRequest(NamedTuple):
+    """The options that only `up` has."""
+
+    service: Sequence[str] = ()
+    no_deps: bool = False
+    force_recreate: bool = False
+    fleet_socket: Sequence[str] = ()
+    pull: bool = False
+    build: bool = False
+    no_build: bool = False
+    keep_releases: int = 0
+
+
+class Survey(NamedTuple):
+    """What a change from kept releases goes by: the wanted ``fleet``, the ``projects`` that it may be about,
+    the user's ``sources`` of these, the marks of the ``drained`` hosts, and the hosts that are ``away``."""
+
+    fleet: Fleet
+    projects: Mapping[str, States]
+    sources: Mapping[str, ComposeSource] = {}
+    drained: Mapping[str, Drain] = {}
+    away: Collection[str] = ()
+
+
+def for_up(
+    fleet: Fleet,
+    sources: Sequence[ComposeSource],
+    request: UpRequest,
+    instructions: Instructions,
+    *,
+    replaces_network: bool = False,
+) -> Change:
+    """Return the change to what the user's files have. Raises `UsageError`, before any host is asked."""
+    if request.build and request.no_build:
+        raise UsageError("--build and --no-build contradict each other", hint="leave one out")
+    if instructions.drain < 0 or request.keep_releases < 0:
+        raise UsageError("--drain and --keep-releases take no negative number", hint="as in --drain 30")
+    projects = _read_checkouts(fleet, sources, request)
+    change = Change(
+        Cause(UP),
+        projects,
+        instructions,
+        networks=Networks.DEPLOY,
+        replaces_network=replaces_network,
+        pull=request.pull,
+        kept_releases=request.keep_releases,
+    )
+    typed = read_typed_places(change, fleet)
+    read_choices(change, [project.bundle for project in projects], typed)
+    notes = [
+        f"the inventory places {name} elsewhere, and the next run goes by that"
+        for project in projects
+        for name, hosts in typed[project.name].items()
+        if {*project.places.get(name, hosts)} != {*hosts}
+    ]
+    return replace(change, notes=notes)
+
+
+def _read_checkouts(fleet: Fleet, sources: Sequence[ComposeSource], request: UpRequest) -> list[Checkout]:
+    """Read the projects, and return those that have any of the request's services."""
+    builds = True if request.build else False if request.no_build else None
+    reading = Reading(builds, request.service, adds_dependencies=not request.no_deps)
+    read = [(source, read_bundle(source, fleet.names, reading)) for source in sources]
+    if len(require_distinct_projects((source, bundle.summary) for source, bundle in read)) < len(read):
+        raise UsageError(
+            "a project is named twice", hint="give each once, or give it another `project:` in the inventory"
+        )
+    known = {bundle.name: [*bundle.services, *bundle.unselected] for _, bundle in read}
+    named = group_by_key(find_service("up", word, known) for word in request.service)
+    socket_users = parse_socket_users(request.fleet_socket, {b.name: b.services for _, b in read})
+    return [
+        Checkout(
+            source,
+            reading,
+            replace(bundle, fleet_socket=source.fleet_socket, socket_option=socket_users.get(bundle.name)),
+            forced=named.get(bundle.name, [*bundle.services]) if request.force_recreate else (),
+        )
+        for source, bundle in read
+        if bundle.services
+    ]
+
+
+def for_rollback(survey: Survey, services: Sequence[str], number: int, instructions: Instructions) -> Change:
+    """Return the change of a project, or of some services, to the release before, or to that with a
+    ``number``. Raises `UsageError` and `Refused`."""
+    name = _choose_project(survey.projects, services)
+    states = survey.projects[name]
+    history = find_history(states)
+    is_behind = find_placement(states)["behind"] and not (services or history["unfinished"])
+    if number == history["current"] and is_behind:
+        # Single services that were rolled back stay so.
+        catching_up = for_catching_up(survey._replace(projects={name: states}), instructions)
+        return replace(catching_up, result=f"{name} is back at release {number}")
+    target = choose_target(name, history, services, number)
+    left = {*history["unfinished"]} - {*services} if services else set()
+    changed = {*compare_versions(history["running"], target.versions), *history["unfinished"]} - left
+    stateful = list_stateful(states)
+    notes = [
+        NO_MIGRATION,
+        *(
+            f"{service} has data, which a newer version may have changed"
+            for service in sorted(changed & stateful & target.versions.keys())
+        ),
+        *(
+            f"{service} is not in that release, and stays because it has data"
+            for service in sorted(stateful.intersection(target.removed))
+        ),
+    ]
+    places = {service: hosts for service, hosts in _find_unmoved(states).items() if service not in left}
+    subject = f"{', '.join(services)} of {name}" if services else name
+    goal = f"release {number or target.number}" if number or not services else "the version before"
+    is_return = not services and target.number != history["current"]
+    return Change(
+        Cause(ROLLBACK, release=target.number if is_return else 0),
+        [Kept(name, states, target, places, left, source=survey.sources.get(name))],
+        instructions,
+        question=f"This returns {subject} to {goal}.",
+        result=f"{subject} is back at {goal}",
+        notes=notes,
+    )
+
+
+def _choose_project(projects: Mapping[str, States], services: Collection[str]) -> str:
+    having = [name for name in projects if {*services} <= find_history(projects[name])["running"].keys()]
+    if len(owners := having or list(projects)) != 1:
+        hint = f"--project takes one of {', '.join(owners)}" if owners else "`overweave up` starts one"
+        raise UsageError("a rollback takes exactly one project that the hosts have", hint=hint)
+    return owners[0]
+
+
+def _find_unmoved(states: States) -> Wishes:
+    """Return the former hosts of the services that an unfinished change has placed elsewhere, and has not
+    started there."""
+    history, placed, unmoved = find_history(states), find_placement(states)["services"], {}
+    for name in history["running"].keys() & history["unfinished"]:
+        former = get_attempt(history, name)["former"]
+        added = {*placed.get(name, ())} - {*former}
+        if former and added and {*former} <= states.keys() and not _has_started(states, name, added):
+            unmoved[name] = former
+    return unmoved
+
+
+def _has_started(states: States, service: str, hosts: Collection[str]) -> bool:
+    """Return whether a service has been started on one of some hosts that it did not have before."""
+    return any(host not in states or service in states[host].record["started"] for host in hosts)
+
+
+def _keep_running(survey: Survey, name: str, places: Wishes, moved: Collection[str] = ()) -> Kept:
+    """Return a project at the versions that run. Unfinished services stay as they are, unless they are
+    ``moved``."""
+    states = survey.projects[name]
+    history, placement = find_history(states), find_placement(states)
+    versions = {n: version for n, version in history["running"].items() if n in placement["services"]}
+    # These were removed while a host of theirs was away.
+    removed = placement["abandoned"].keys() - placement["services"].keys()
+    target = Target(history["current"], versions, removed) if versions else None
+    left = {*history["unfinished"]} - {*moved}
+    return Kept(name, states, target, places, left, source=survey.sources.get(name))
+
+
+def for_catching_up(survey: Survey, instructions: Instructions) -> Change:
+    """Return the change that gives the hosts which have missed a run the versions that the others have."""
+    placements = {name: find_placement(states) for name, states in survey.projects.items()}
+    names = [
+        name
+        for name, found in placements.items()
+        if (found["behind"] or found["abandoned"]) and not found["is_down"]
+    ]
+    return Change(Cause(ROLLBACK), [_keep_running(survey, name, {}) for name in names], instructions)
+
+
+def for_drain(survey: Survey, host: str, to: str, instructions: Instructions) -> Change:
+    """Return the change that moves all services off a host. Raises `UsageError` and `Refused`."""
+    name = _find_present_host(survey, host)
+    named = [find_host_name("--to", to, survey.fleet)] if to else survey.fleet.names
+    targets = [other for other in named if other not in (name, *survey.drained, *survey.away)]
+    if to and not targets:
+        raise UsageError(f"--to: {to} is drained, or does not answer", hint="take another host")
+    wishes, mark = drain.choose_places(survey.projects, name, targets, survey.drained.get(name))
+    change = _move_services(survey, Cause(DRAIN, name), wishes, instructions)
+    return replace(
+        change,
+        mark=HostMark(name, mark, survey.drained.get(name)),
+        question=f"This moves services off {name}.",
+    )
+
+
+def for_undrain(survey: Survey, host: str, instructions: Instructions) -> Change:
+    """Return the change that brings the services of a drained host back."""
+    name = _find_present_host(survey, host)
+    mark = survey.drained.get(name)
+    wishes = drain.choose_former_places(survey.projects, mark, survey.away) if mark else {}
+    change = _move_services(survey, Cause(UNDRAIN, name), wishes, instructions)
+    return replace(
+        change,
+        mark=HostMark(name, None, mark),
+        reopened=[name],
+        question=f"This moves services back to {name}.",
+    )
+
+
+def _find_present_host(survey: Survey, word: str) -> str:
+    if (name := find_host_name("", word, survey.fleet)) in survey.away:
+        raise Refused(
+            "it does not answer, so nothing can move from it or to it",
+            host=name,
+            hint="`overweave up --skip-unreachable --place SERVICE=HOST` starts a service elsewhere; for one "
+            "with data, see `overweave help runbook.fail-over`",
+        )
+    return name
+
+
+def _move_services(
+    survey: Survey, cause: Cause, wishes: Mapping[str, Wishes], instructions: Instructions
+) -> Change:
+    for name, places in wishes.items():
+        drain.require_whole_release(name, survey.projects[name], places, survey.drained.get(cause.host))
+    projects = [
+        _keep_running(survey, name, places, moved=find_history(survey.projects[name])["unfinished"])
+        for name, places in wishes.items()
+    ]
+    bystanders = {
+        name: find_placement(states)["services"].keys()
+        for name, states in survey.projects.items()
+        if name not in wishes
+    }
+    return Change(cause, projects, instructions, bystanders=bystanders)
+
+
+def for_fail_over(survey: Survey, host: str, to: str, restore: Restore, instructions: Instructions) -> Change:
+    """Return the change that starts a service of a lost host elsewhere, on a restored backup. The service may
+    be written as PROJECT/SERVICE. Raises `UsageError` and `Refused`."""
+    require_backup(str(restore.backup), restore.command)
+    lost, target = (find_host_name("", word, survey.fleet) for word in (host, to))
+    name, service = find_lost_service(survey, lost, restore.service)
+    if target in survey.away:
+        raise Refused("it does not answer, either", host=target, hint="take another host")
+    states, word = survey.projects[name], f"{name}/{service}"
+    attempt = find_history(states)["attempts"].get(service)
+    # After that, clients may have written, and a second restore would set their rows aside.
+    is_restored = bool(attempt and attempt["kind"] == FAIL_OVER) and _has_started(states, service, [target])
+    return Change(
+        Cause(FAIL_OVER, lost),
+        [_keep_running(survey, name, {}, moved=[service])],
+        instructions._replace(
+            place=[*instructions.place, f"{word}={target}"],
+            start_empty=[*instructions.start_empty, *([] if is_restored else [word])],
+        ),
+        restore=None if is_restored else restore._replace(service=service),
+        question=f"This gives up the data of {service} on {lost}, and restores {restore.backup} on {target}.",
+        result=f"{service} runs on {target}, with the data of {restore.backup}",
+        notes=[
+            "what was written since the backup is not in it, and no job runs",
+            *warn_of_command(restore.command),
+        ],
+        undoes_failure=False,
+    )
+
+
+def find_lost_service(survey: Survey, host: str, word: str) -> tuple[str, str]:
+    """Return the project and the service that are to fail over from a host. Raises `Refused`."""
+    if host not in survey.away:
+        raise Refused(
+            "the host answers, so its data is not lost",
+            host=host,
+            hint=f"`overweave drain {quote(host)} --move-data` moves its services with their data",
+        )
+    known = {name: _list_lost_services(states, host) for name, states in survey.projects.items()}
+    project, _, service = word.rpartition("/")
+    if not any(service in names for name, names in known.items() if project in ("", name)):
+        raise Refused(
+            f"no service {service} is placed here",
+            host=host,
+            hint="see `overweave ps`; if it has failed over already, go on with `--from-step return`",
+        )
+    return find_service("fail-over", word, known)
+
+
+def _list_lost_services(states: States, host: str) -> list[str]:
+    """Return the services of a host, also those whose fail-over from it is unfinished."""
+    placed = [name for name, hosts in find_placement(states)["services"].items() if host in hosts]
+    attempts = find_history(states)["attempts"]
+    return placed + [
+        n for n, found in attempts.items() if (found["kind"], found["host"]) == (FAIL_OVER, host)
+    ]

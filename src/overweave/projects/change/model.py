@@ -1,0 +1,136 @@
+"""A change to projects, as a value. `kinds` makes one for each task, and `run` carries it out."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import field
+from enum import Enum, auto
+from typing import NamedTuple
+
+from overweave.agent.model.placement import Drain
+from overweave.core.compose import ComposeSource
+from overweave.core.frozen import frozen
+from overweave.projects.planning.intent import DRAIN_SECONDS, WAIT_SECONDS, Cause, Restore
+from overweave.projects.planning.placement import Wishes
+from overweave.projects.reading.model import Bundle
+from overweave.projects.reading.read import Reading
+from overweave.projects.releases.history import Target
+from overweave.projects.survey.facts import States, find_placement
+
+
+class Instructions(NamedTuple):
+    """The options that every change takes, as the user has typed them. So a refusal's remedy works in each
+    task. ``move_data`` is True for all services."""
+
+    place: Sequence[str] = ()
+    move_data: Sequence[str] | bool = ()
+    use_data: Sequence[str] = ()
+    start_empty: Sequence[str] = ()
+    leave_data: bool = False
+    replace_files: Sequence[str] = ()
+    delete_files: Sequence[str] = ()
+    remove_orphans: bool = False
+    timeout: float = WAIT_SECONDS
+    drain: float = DRAIN_SECONDS
+
+
+@frozen
+class Checkout:
+    """A project as the user's files have it. The ``forced`` services are recreated in any case."""
+
+    source: ComposeSource
+    reading: Reading
+    bundle: Bundle = field(repr=False)
+    forced: Collection[str] = ()
+
+    @property
+    def name(self) -> str:
+        return self.bundle.name
+
+    @property
+    def services(self) -> Collection[str]:
+        return self.bundle.services.keys()
+
+    @property
+    def places(self) -> Wishes:
+        return dict(self.source.place)
+
+
+@frozen
+class Kept:
+    """A project as the hosts have kept it. None of its jobs runs.
+
+    - ``target``: None for what runs, if no release of that is recorded yet.
+    - ``places``: the services that change their hosts.
+    - ``left``: the services that stay as they are, although they are not whole.
+    - ``fleet_socket``: the services that get it; None for those that have it.
+    - ``source``: the user's files, if there are any. They stand in for what the hosts have lost, if they are
+      the same.
+    """
+
+    name: str
+    states: States = field(repr=False)
+    target: Target | None = field(repr=False)
+    places: Wishes = field(default_factory=dict)
+    left: Collection[str] = ()
+    fleet_socket: Collection[str] | None = None
+    source: ComposeSource | None = None
+
+    @property
+    def services(self) -> Collection[str]:
+        return (self.target.versions if self.target else find_placement(self.states)["services"]).keys()
+
+
+class Networks(Enum):
+    """What a change does about the networks, before it touches a service."""
+
+    DEPLOY = auto()
+    """Bring the whole fleet in line with the inventory, and prove what is not proven."""
+    COMPLETE = auto()
+    """Only add what the projects lack. An emergency is no time for the inventory's other news."""
+    LEAVE = auto()
+    """Neither look at them, nor probe them at the end."""
+
+
+class HostMark(NamedTuple):
+    """What a host is to record in place of its ``former`` mark. None is for one that is not drained."""
+
+    host: str
+    drain: Drain | None
+    former: Drain | None
+
+
+@frozen
+class Change:
+    """What is to become of some projects.
+
+    - ``question``: what the user confirms. Without one, they confirm the restarts.
+    - ``notes``: what they should know before that, and ``result`` what they are told afterwards.
+    - ``bystanders``: the services of other projects, which an option may name without any effect.
+    - ``reopened``: the drained hosts that may get services.
+    - ``undoes_failure``: whether a failure is followed by the way back.
+    - ``pull``, ``kept_releases``, ``moves_tags_back``: see `Intent`.
+    """
+
+    cause: Cause
+    projects: Sequence[Checkout | Kept]
+    instructions: Instructions
+    networks: Networks = Networks.COMPLETE
+    replaces_network: bool = False
+    mark: HostMark | None = None
+    restore: Restore | None = None
+    question: str = ""
+    result: str = ""
+    notes: Sequence[str] = ()
+    bystanders: Mapping[str, Collection[str]] = field(default_factory=dict)
+    reopened: Collection[str] = ()
+    undoes_failure: bool = True
+    pull: bool = False
+    kept_releases: int = 0
+    moves_tags_back: bool = False
+
+    @property
+    def release(self) -> int:
+        """The number of the kept release to which the first project returns; 0 for none."""
+        targets = (project.target for project in self.projects if isinstance(project, Kept))
+        return next((target.number for target in targets if target), 0)

@@ -1,0 +1,258 @@
+"""Plans a change: asks the hosts what they have, and lets the planner decide."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import field, replace
+from pathlib import Path
+
+from overweave.core.errors import Refused, raise_refusals
+from overweave.core.findings import Severity, findings_to_refusals
+from overweave.core.frozen import frozen
+from overweave.core.grouping import group_by_key
+from overweave.core.model import Host
+from overweave.core.protocols import Activity
+from overweave.inventory.compose.read import read_project_name
+from overweave.inventory.compose.text import ComposeError
+from overweave.overlay.engines.images import require_step_archives
+from overweave.overlay.session import Session
+from overweave.projects.data.cases import Namesake
+from overweave.projects.data.choices import Choices
+from overweave.projects.data.namesakes import find_namesake
+from overweave.projects.hosts.drain import plan_mark
+from overweave.projects.images.steps import BuildImages, CopyImage, PullServiceImage, UploadServiceImage
+from overweave.projects.planning.decisions import Surroundings, decide_project
+from overweave.projects.planning.intent import Intent
+from overweave.projects.planning.obstacles import find_double_claims, list_claims
+from overweave.projects.planning.packing import Packer, list_guests
+from overweave.projects.planning.plan import ProjectPlan, plan_project
+from overweave.projects.planning.proxies import give_fleet_socket, require_fleet_socket
+from overweave.projects.reading.model import Bundle
+from overweave.projects.survey.compose_program import (
+    MIN_VERSION,
+    HostCompose,
+    InstallBuildx,
+    InstallCompose,
+    check_builders,
+    check_compose,
+    gather_compose,
+)
+from overweave.projects.survey.facts import (
+    States,
+    find_placement,
+    group_by_project,
+    require_readable,
+    survey_host,
+)
+from overweave.projects.survey.remote import drop_started_program, start_programs
+from overweave.remote.clients.image_archive import verify_archive
+from overweave.remote.steps import Plan, Stage, Step, make_plan
+
+from .answers import read_choices, read_typed_places
+from .model import Change, Checkout, Kept
+from .questions import compare_shipments, inspect_hosts, resolve_guests
+from .sources import read_checkout, read_kept
+
+
+@frozen
+class Order:
+    """A project, and what the planner is to do with it. It ``is_second`` if the user has given it a name of
+    its own, so that it may look like another."""
+
+    bundle: Bundle = field(repr=False)
+    intent: Intent
+    is_second: bool = False
+
+
+@frozen
+class ChangePlan:
+    """The plans of all projects.
+
+    - ``adopts``: some project has containers, and no record.
+    - ``is_complete``: every host could say what it has. One without Docker or Python gets them first.
+    - ``unheard_of``: the services with a place for data, of projects that these hosts don't know. The user
+      has not said that they may start empty.
+    - ``lost_hosts``: the skipped hosts from which a service with data has failed over.
+    """
+
+    change: Change = field(repr=False)
+    projects: Sequence[ProjectPlan]
+    plan: Plan
+    adopts: bool
+    is_complete: bool
+    unheard_of: Sequence[str]
+    lost_hosts: Sequence[Host]
+
+    @property
+    def needs_room(self) -> bool:
+        """Whether hosts get packages, images or data, so that a full disk is worth a warning beforehand."""
+        kinds = InstallCompose, InstallBuildx, BuildImages, CopyImage, PullServiceImage, UploadServiceImage
+        brings_files = any(isinstance(step, kinds) for step in self.plan.steps)
+        return brings_files or not self.is_complete or any(project.moving for project in self.projects)
+
+
+def list_away(session: Session) -> list[str]:
+    """Return the hosts that the run skips."""
+    return [name for name in session.wanted.names if name not in session.fleet.names]
+
+
+def read_orders(session: Session, change: Change, work: Path, who: str) -> list[Order]:
+    """Read the projects and the options of a change. Kept files go into the private folder ``work``. Raises
+    `UsageError` and `Refused`."""
+    typed, away = read_typed_places(change, session.wanted), list_away(session)
+    wishes = {project.name: {**project.places, **typed[project.name]} for project in change.projects}
+    read: list[tuple[Checkout | Kept, Bundle]] = []
+    for project in change.projects:
+        if isinstance(project, Checkout):
+            bundle = read_checkout(session, project, wishes[project.name], away)
+        else:
+            assert project.target, "the first release is recorded before this"
+            bundle = read_kept(
+                session, project, project.target, wishes[project.name], away, work / project.name
+            )
+        read += [(project, bundle)] if bundle else []
+    if change.projects and not read:
+        raise Refused(
+            "all services are on hosts that don't answer", hint="`--place SERVICE=HOST` starts one elsewhere"
+        )
+    present = [project for project, _ in read]
+    skipped = {project.name: project.services for project in change.projects if project not in present}
+    choices = read_choices(
+        replace(change, projects=present, bystanders={**change.bystanders, **skipped}),
+        [bundle for _, bundle in read],
+        typed,
+    )
+    common = Intent(
+        reopened=change.reopened,
+        away=away,
+        restore=change.restore,
+        pull=change.pull,
+        moves_tags_back=change.moves_tags_back,
+        remove_orphans=change.instructions.remove_orphans,
+        kept_releases=change.kept_releases,
+        seconds=change.instructions.timeout,
+        drain=max(0, change.instructions.drain),
+        cause=change.cause,
+        who=who,
+        time=time.time(),
+    )
+    orders = []
+    for project, bundle in read:
+        name = project.name
+        intent = replace(common, wishes=wishes[name], typed=typed[name].keys(), choices=choices[name])
+        if isinstance(project, Checkout):
+            orders.append(
+                Order(bundle, replace(intent, forced=project.forced), project.source.is_named_by_user)
+            )
+        else:
+            orders.append(Order(bundle, _aim_at_release(intent, project, bundle)))
+    return orders
+
+
+def _aim_at_release(intent: Intent, project: Kept, bundle: Bundle) -> Intent:
+    placed = find_placement(project.states)["services"]
+    return replace(
+        intent,
+        target=project.target,
+        wishes={name: hosts for name, hosts in intent.wishes.items() if name in bundle.services},
+        # The only host with their image may be lost.
+        refetched=[name for name in bundle.services if name in placed and {*placed[name]} <= {*intent.away}]
+        + ([intent.restore.service] if intent.restore else []),
+    )
+
+
+def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> ChangePlan:
+    """Plan all that follows the networks. Raises `Refused`."""
+    session.progress("", Activity("comparing the projects with what the hosts run"))
+    start_programs(session)
+    compose = gather_compose(session, builds=any(order.bundle.builds for order in orders))
+    engines = [host for host, found in compose.items() if found.has_docker]
+    for host in compose.keys() - engines:
+        drop_started_program(session.hosts[host])
+    projects, unheard_of = [], list[str]()
+    for order in orders:
+        states = inspect_hosts(session, order.bundle, engines, order.intent)
+        require_readable(order.bundle.name, states)
+        neighbours = [other.bundle.name for other in orders if other is not order]
+        around = Surroundings(compose, session.fleet.images, neighbours)
+        if not any(state.containers or state.record["placement"]["serial"] for state in states.values()):
+            around = replace(around, namesake=_find_namesake(session, order, states, neighbours))
+            unheard_of += _list_unanswered(order.bundle, order.intent.choices)
+        projects.append(_plan_order(session, order, states, around))
+    raise_refusals(list(find_double_claims(c for p in projects for c in list_claims(p.bundle, p.hosts))))
+    packages = _plan_packages(compose, projects, installs=session.wanted.install_docker)
+    all_states = [state for project in projects for state in project.states.values()]
+    lost = {host for project in projects for host in project.lost_hosts}
+    return ChangePlan(
+        change=change,
+        projects=projects,
+        plan=_join_plans(change, Stage("compose", tuple(packages)), projects),
+        adopts=any(state.containers and not state.has_record for state in all_states),
+        is_complete=all(state.machine for state in all_states),
+        unheard_of=unheard_of,
+        lost_hosts=[session.wanted.host(name) for name in list_away(session) if name in lost],
+    )
+
+
+def _plan_order(session: Session, order: Order, states: States, around: Surroundings) -> ProjectPlan:
+    bundle = give_fleet_socket(order.bundle, find_placement(states)["fleet_socket"])
+    if bundle.fleet_socket:
+        session.continue_with(require_fleet_socket(session.fleet))
+    decisions = decide_project(bundle, states, order.intent, around)
+    packer = Packer(decisions, resolve_guests(session, bundle, list_guests(decisions)))
+    project = plan_project(packer, compare_shipments(session, bundle, states, packer.shipments))
+    for image, archive in require_step_archives(project.preparation.steps).items():
+        verify_archive(image, archive)
+    return project
+
+
+def _join_plans(change: Change, packages: Stage, projects: Sequence[ProjectPlan]) -> Plan:
+    """Return all stages. A host's mark has the former places, so it is there for as long as a service is
+    away."""
+    parts = [*(project.preparation for project in projects), *(project.changes for project in projects)]
+    stages = [packages, *(stage for part in parts for stage in part.stages)]
+    if (mark := change.mark) and mark.drain != mark.former:
+        stages.insert(0 if mark.drain else len(stages), plan_mark(mark.host, mark.drain))
+    return make_plan(*stages)
+
+
+def _plan_packages(
+    compose: Mapping[str, HostCompose], projects: Sequence[ProjectPlan], *, installs: bool
+) -> list[Step]:
+    """Return the steps that install Compose and buildx where they are needed. Raises `Refused` unless the run
+    ``installs``."""
+    used = {host: compose[host] for project in projects for hosts in project.hosts.values() for host in hosts}
+    builds = group_by_key(
+        (h, b) for project in projects for h, own in project.images.builds.items() for b in own
+    )
+    findings = check_compose(used, Severity.ERROR, installs=installs)
+    findings += check_builders(compose, builds, Severity.ERROR, installs=installs)
+    raise_refusals(findings_to_refusals(findings))
+    steps: list[Step] = []
+    for host, found in used.items():
+        if found.has_docker and found.is_before(MIN_VERSION):
+            steps.append(InstallCompose(host, "it starts the services", found.package_manager, ()))
+        if found.find_builder_problem(builds.get(host, [])) and host in builds:
+            steps.append(InstallBuildx(host, "it builds the images", found.package_manager, ()))
+    return steps
+
+
+def _list_unanswered(bundle: Bundle, choices: Choices) -> list[str]:
+    writers = {storage.users[0] for storage in bundle.storage.values() if storage.is_writable}
+    return [choices.qualify(name) for name in sorted(writers) if not choices.gives_up_host(name)]
+
+
+def _find_namesake(
+    session: Session, order: Order, states: States, neighbours: Collection[str]
+) -> Namesake | None:
+    """Look for a new project among the others on the hosts. It is meant to run beside those that the run or
+    the inventory names, and beside any if the user has named it."""
+    able = [host for host, state in states.items() if state.machine]
+    others = group_by_project(session.each(able, lambda host: survey_host(session, host)).all())
+    listed = {*neighbours}
+    for source in session.wanted.compose:
+        with contextlib.suppress(ComposeError):
+            listed.add(read_project_name(source))
+    return find_namesake(order.bundle, others, beside=others.keys() if order.is_second else listed)

@@ -1,0 +1,201 @@
+"""Runs a change: plan, ask, apply, undo, check. Every task that changes a project's release goes through
+here."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import field, replace
+from pathlib import Path
+
+from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, OverweaveError, Refused
+from overweave.core.findings import Finding
+from overweave.core.frozen import frozen
+from overweave.overlay.changes import apply_plan
+from overweave.overlay.check.run import check_projects
+from overweave.overlay.check.verdict import CheckVerdict
+from overweave.overlay.gather import begin_gathering
+from overweave.overlay.planning.abandoned import RemoveOldCopy
+from overweave.overlay.probing.check_agents import CheckAgents
+from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.session import Session
+from overweave.projects.check.placements import check_placements, confirm_outcomes
+from overweave.projects.data.stranded import Stranded, find_stranded
+from overweave.projects.planning.outcomes import Outcomes
+from overweave.projects.planning.plan import ProjectPlan
+from overweave.projects.releases.history import Target, find_history
+from overweave.projects.releases.stages import plan_first_release
+from overweave.projects.survey.facts import survey_project
+from overweave.projects.survey.remote import RemoteProject
+from overweave.remote.apply.fleet_context import Done
+from overweave.remote.steps import Plan, make_plan
+
+from .model import Change, Checkout, Kept, Networks
+from .networks import NetworkWork, find_faults_below, list_warnings, prepare_networks, preview_networks
+from .plan import ChangePlan, plan_change, read_orders
+from .undo import for_undo
+
+
+@frozen
+class Operator:
+    """Whoever runs a change.
+
+    ``confirm`` is called with all steps before the first one runs, and again whenever more has become known.
+    ``describe_stranded`` words the services that a failure has left between two hosts.
+    """
+
+    who: str = ""
+    confirm: Callable[[ChangePlan, Plan], None] = lambda planned, plan: None
+    describe_stranded: Callable[[ChangePlan, Sequence[Stranded]], Iterable[str]] = lambda planned, found: ()
+
+
+@frozen
+class Outcome:
+    """What a change has done, or would do.
+
+    ``plan`` has all steps, also those of the networks. After a failed ``proof``, no service was started.
+    A dry run has the ``findings`` of preflight and the projects' ``warnings``,
+    and ``verdict`` is that of the final check.
+    """
+
+    planned: ChangePlan
+    plan: Plan
+    proof: Matrix | None = None
+    findings: Sequence[Finding] = ()
+    warnings: Sequence[Finding] = ()
+    verdict: CheckVerdict | None = None
+    services: Mapping[str, Outcomes] = field(default_factory=dict)
+
+    @property
+    def is_healthy(self) -> bool:
+        return not (self.proof and self.proof.failed) and (not self.verdict or self.verdict.healthy)
+
+
+def run_change(session: Session, change: Change, operator: Operator, *, dry_run: bool = False) -> Outcome:
+    """Carry out a change, or only plan it. Raises `Refused` before any service is touched; any other error
+    says what has become of the projects."""
+    change = _record_first_releases(session, change, dry_run=dry_run)
+    with tempfile.TemporaryDirectory(prefix="overweave-") as work:
+        agents = CheckAgents(session)
+        if change.networks is not Networks.LEAVE and not dry_run:
+            agents.start_early()
+            begin_gathering(session)
+        orders = read_orders(session, change, Path(work), operator.who)
+        planned = plan_change(session, change, orders)
+        if dry_run:
+            networks = preview_networks(session, planned)
+            plan, warnings = (
+                Plan(networks.plan.stages + planned.plan.stages),
+                list_warnings(planned, session.found),
+            )
+            return Outcome(planned, plan, findings=networks.findings, warnings=warnings)
+        networks = prepare_networks(session, planned, lambda plan: operator.confirm(planned, plan))
+        if networks.proof and networks.proof.failed:
+            return Outcome(planned, networks.plan, networks.proof)
+        if not planned.is_complete or any(isinstance(step, RemoveOldCopy) for step in networks.plan.steps):
+            planned = plan_change(session, change, orders)
+        if not planned.is_complete:
+            raise Refused(
+                "some host has no Python 3.8 or later",
+                hint="`overweave preflight` names it; install python3 there",
+            )
+        operator.confirm(planned, planned.plan)
+        _apply_or_undo(session, planned, operator, networks)
+    outcome = Outcome(planned, Plan(networks.plan.stages + planned.plan.stages), networks.proof)
+    if change.networks is Networks.LEAVE or not planned.projects:
+        return outcome
+    return replace(
+        outcome,
+        verdict=_check_result(session, planned, networks, agents),
+        services={project.name: confirm_outcomes(session, project) for project in planned.projects},
+    )
+
+
+def _record_first_releases(session: Session, change: Change, *, dry_run: bool) -> Change:
+    """Make a release of what runs, for each kept project that is older than releases."""
+
+    def give_target(project: Checkout | Kept) -> Checkout | Kept:
+        if isinstance(project, Checkout) or project.target:
+            return project
+        plan = make_plan(plan_first_release(RemoteProject(project.name), project.states))
+        if dry_run or not plan:
+            raise Refused(
+                f"{project.name} has no release yet",
+                hint="leave --dry-run out, which can't record one" if plan else "`overweave up` records one",
+            )
+        apply_plan(session, plan)
+        states = survey_project(session, project.name)
+        history = find_history(states)
+        return replace(project, states=states, target=Target(history["current"], history["running"]))
+
+    return replace(change, projects=[give_target(project) for project in change.projects])
+
+
+def _apply_or_undo(session: Session, planned: ChangePlan, operator: Operator, networks: NetworkWork) -> None:
+    done = Done()
+    try:
+        if planned.plan:
+            apply_plan(session, planned.plan, done)
+    except OverweaveError as e:
+        stranded = [
+            found
+            for project in planned.projects
+            for found in find_stranded(project.name, project.moving.items(), planned.plan.steps, done.steps)
+        ]
+        e.also += operator.describe_stranded(planned, stranded)
+        causes = e.failures if isinstance(e, FleetError) else [e]
+        if any(isinstance(cause, Interrupted | ConnectionProblem) for cause in causes):
+            raise
+        if planned.change.undoes_failure:
+            e.also += _undo_projects(session, planned, causes)
+        if networks.is_trusted:
+            e.also += (f"{f.where}: {f.line}".removeprefix(": ") for f in find_faults_below(session))
+        raise
+
+
+def _undo_projects(session: Session, planned: ChangePlan, causes: Sequence[OverweaveError]) -> list[str]:
+    """Return each project to what it ran before, and return the lines that say what has become of them."""
+    lines: list[str] = []
+    unannounced = [line for cause in causes for line in cause.message.splitlines()]
+    for project in planned.projects:
+        try:
+            undoing = for_undo(planned.change, project, survey_project(session, project.name))
+            if undoing.change:
+                while unannounced:
+                    session.progress(causes[0].host, unannounced.pop(0))
+                run_change(session, undoing.change, Operator())
+            lines += undoing.lines
+        except Interrupted:
+            raise
+        except OverweaveError as e:
+            lines += (f"{project.name} could not be returned to its former release:", *str(e).splitlines())
+    if (mark := planned.change.mark) and (mark.drain or mark.former):
+        lines.append(
+            f"{mark.host} stays marked as drained, until `overweave drain {mark.host} --undo` succeeds"
+        )
+    return lines
+
+
+def _check_result(
+    session: Session, planned: ChangePlan, networks: NetworkWork, agents: CheckAgents
+) -> CheckVerdict:
+    names = [project.name for project in planned.projects]
+    ignored = {(project.name, name) for project in planned.projects for name in _list_untouched(project)}
+    warnings = list_warnings(planned, session.found)
+    verdict = check_projects(
+        session,
+        names,
+        lambda: [*check_placements(session, names, ignored), *warnings],
+        # A deployment may have installed Python since they started.
+        None if networks.plan else agents,
+    )
+    if networks.is_trusted and verdict.failures:
+        return replace(verdict, findings=(*find_faults_below(session), *verdict.findings))
+    return verdict
+
+
+def _list_untouched(project: ProjectPlan) -> list[str]:
+    """Return the services that need not run after a change: those that it has left out, and those that were
+    stopped and that it has not started."""
+    idle = (name for name in project.places if not any(state.runs(name) for state in project.states.values()))
+    return [*project.bundle.unselected, *(name for name in idle if name not in project.started)]

@@ -1,0 +1,71 @@
+"""Reads the projects of a change, as far as their services have hosts that answer."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from pathlib import Path
+
+from overweave.agent.model.releases import compare_versions
+from overweave.core.protocols import Activity
+from overweave.overlay.session import Session
+from overweave.projects.hosts.skipping import list_absent_services
+from overweave.projects.planning.placement import Wishes
+from overweave.projects.reading.model import Bundle
+from overweave.projects.reading.parts import merge_parts
+from overweave.projects.reading.read import read_bundle
+from overweave.projects.releases.history import Target, find_history
+from overweave.projects.releases.parts import PartReader
+from overweave.projects.survey.facts import find_placement, survey_project
+
+from .model import Checkout, Kept
+
+
+def read_checkout(
+    session: Session, project: Checkout, wishes: Wishes, away: Collection[str]
+) -> Bundle | None:
+    """Return the project without the services whose hosts are all ``away``; None if none is left."""
+    bundle = project.bundle
+    if not away:
+        return bundle
+    last = find_placement(survey_project(session, bundle.name))
+    if not (absent := list_absent_services(bundle, last, wishes, away)):
+        return bundle
+    _warn_of_absent(session, bundle.name, absent)
+    if not (others := [name for name in bundle.services if name not in absent]):
+        return None
+    reading = replace(project.reading, services=others, adds_dependencies=False)
+    part = read_bundle(project.source, session.wanted.names, reading)
+    return replace(part, fleet_socket=bundle.fleet_socket, socket_option=bundle.socket_option)
+
+
+def read_kept(
+    session: Session, project: Kept, target: Target, wishes: Wishes, away: Collection[str], work: Path
+) -> Bundle | None:
+    """Return the whole project at the target's versions, without the services whose hosts are all ``away``;
+    None if none is left. The files go into the empty, private folder ``work``. Raises `Refused`."""
+    session.progress("", Activity(f"reading what the hosts have kept of {project.name}"))
+    history, placed = find_history(project.states), find_placement(project.states)["services"]
+    names = [name for name in sorted(target.versions) if name not in project.left]
+    absent = {name for name in names if name in placed and {*wishes.get(name, placed[name])} <= {*away}}
+    changed = {*compare_versions(history["running"], target.versions), *history["unfinished"], *wishes}
+    reader = PartReader(session, project.name, history, target.versions, project.source, work)
+    parts = reader.read_parts([name for name in names if name not in absent], changed, moving=wishes.keys())
+    groups = ({*group.services} for part in parts for group in part.summary.groups)
+    if tied := absent.intersection(name for group in groups if group & wishes.keys() for name in group):
+        parts += reader.read_parts(sorted(tied), tied, moving=tied)
+    if skipped := sorted((absent - tied) & changed):
+        _warn_of_absent(session, project.name, skipped)
+    if not parts:
+        return None
+    read = {name for part in parts for name in part.services}
+    bundle = merge_parts(parts, unselected=sorted({*names, *project.left} - read))
+    if project.fleet_socket is None:
+        return bundle
+    return replace(bundle, fleet_socket=tuple(read.intersection(project.fleet_socket)))
+
+
+def _warn_of_absent(session: Session, project: str, absent: Collection[str]) -> None:
+    session.progress(
+        "", f"warning: no host of {', '.join(absent)} answers, so {project} is updated without that"
+    )

@@ -1,0 +1,108 @@
+"""Decides what follows a failed change of a project: the way back, as far as it is safe. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from overweave.agent.model.releases import ROLLBACK, UNDO, UP, History
+from overweave.projects.planning.intent import Cause
+from overweave.projects.planning.plan import ProjectPlan
+from overweave.projects.releases.advice import advise_on_unfinished
+from overweave.projects.releases.history import Target, find_history, list_stateful
+from overweave.projects.survey.facts import States, find_placement, list_service_ids
+
+from .model import Change, Instructions, Kept, Networks
+
+
+class Undoing(NamedTuple):
+    """The change that leads back, if any, and the lines that say what has then become of the project."""
+
+    change: Change | None
+    lines: Sequence[str] = ()
+
+
+def for_undo(failed: Change, project: ProjectPlan, states: States) -> Undoing:
+    """Return the way back from a change whose plan for a project has left the hosts in these states."""
+    name, before, history = project.name, project.states, find_history(states)
+    has_run = any(state.has_record for state in before.values()) and not find_placement(before)["is_down"]
+    has_begun = history["serial"] != find_history(before)["serial"]
+    if not (has_run and has_begun and history["unfinished"]):
+        return Undoing(None)
+    way_on = _advise(failed, name, history, history["unfinished"])
+    if project.moving:
+        return Undoing(None)  # The lines on the stranded services say more.
+    if project.changes_data:
+        return Undoing(None, [f"{name} stays as it is, because the run has changed its data; {way_on}"])
+    if _is_paused(project, states):
+        return Undoing(None, [f"{name} stays as it is, as `failure_action: pause` says; {way_on}"])
+    replaced = {
+        n for n in project.bundle.services if list_service_ids(states, n) - list_service_ids(before, n)
+    }
+    # An earlier run that has failed may have replaced some, too.
+    upgraded = list_stateful(states) & {*replaced, *find_history(before)["unfinished"]}
+    change = _make_change(failed, project, states, upgraded)
+    left = sorted(upgraded & project.bundle.services.keys())
+    lines = [f"{name} is back at release {history['current']}{', except for this:' if left else ''}"]
+    lines = lines if change else []
+    if left:
+        version = {UP: "the new version", ROLLBACK: "the older version"}.get(
+            failed.cause.kind, "its new place"
+        )
+        lines.append(
+            f"{', '.join(left)} stays at {version}, which may have changed its data; "
+            f"{_advise(failed, name, history, left)}"
+        )
+    if jobs := sorted(replaced.intersection(project.outcomes.get("run", ()))):
+        lines.append(f"{', '.join(jobs)} has run, and no migration is undone")
+    return Undoing(change, lines)
+
+
+def _advise(failed: Change, project: str, history: History, services: Collection[str]) -> str:
+    if failed.cause.kind == UP:
+        return f"`overweave rollback -p {project}` returns to release {history['current']}"
+    return advise_on_unfinished(project, history, services)
+
+
+def _is_paused(project: ProjectPlan, states: States) -> bool:
+    failing = {
+        name
+        for state in states.values()
+        for name, last in state.record["started"].items()
+        if not last["is_ready"]
+    }
+    services = project.bundle.services
+    return any(services[name].update.failure_action == "pause" for name in failing & services.keys())
+
+
+def _make_change(
+    failed: Change, project: ProjectPlan, states: States, upgraded: Collection[str]
+) -> Change | None:
+    """Return the change to the versions and places of before, except for the ``upgraded`` services."""
+    history, former, own = (
+        find_history(states),
+        find_placement(project.states),
+        project.bundle.services.keys(),
+    )
+    left = {*upgraded, *({*history["unfinished"]} - own)}
+    versions = {name: found for name, found in history["running"].items() if name in former["services"]}
+    if not versions.keys() & own - left:
+        return None
+    added = own - history["running"].keys() - {*former["services"], *left}
+    kept = Kept(
+        project.name,
+        states,
+        Target(history["current"], versions, added),
+        places={name: former["services"][name] for name in versions.keys() & own - left},
+        left=left,
+        fleet_socket=former["fleet_socket"],
+    )
+    return Change(
+        Cause(UNDO),
+        [kept],
+        Instructions(timeout=failed.instructions.timeout, drain=failed.instructions.drain),
+        networks=Networks.LEAVE,
+        reopened=states.keys(),
+        undoes_failure=False,
+        moves_tags_back=True,
+    )

@@ -1,0 +1,126 @@
+"""Decides where a project's services run, and what happens to its data and images. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import field
+
+from overweave.core.frozen import frozen
+from overweave.core.model import Images
+from overweave.projects.data.cases import Namesake
+from overweave.projects.data.plan import DataPlan, plan_data
+from overweave.projects.data.stages import list_stopping
+from overweave.projects.hosts.skipping import find_kept_hosts
+from overweave.projects.images.plan import ImagePlan, ImagePlanner
+from overweave.projects.reading.model import Build, Bundle
+from overweave.projects.releases.history import list_stateful
+from overweave.projects.survey.compose_program import FIRST_WITH_STABLE_HASH, HostCompose
+from overweave.projects.survey.facts import States, find_placement
+
+from .intent import Intent
+from .placement import Place, drop_barred_wishes, place_services
+
+
+@frozen
+class Surroundings:
+    """What a project meets on the hosts. ``neighbours`` are the run's other projects."""
+
+    compose: Mapping[str, HostCompose] = field(default_factory=dict)
+    archives: Images = field(default_factory=Images)
+    neighbours: Collection[str] = ()
+    namesake: Namesake | None = None
+
+    def can_build(self, host: str, builds: Iterable[Build]) -> bool:
+        return host not in self.compose or not self.compose[host].find_builder_problem(builds)
+
+    def has_old_compose(self, host: str) -> bool:
+        """Return whether a host's Compose recreates a service when ``--no-deps`` comes or goes."""
+        return host in self.compose and self.compose[host].is_before(FIRST_WITH_STABLE_HASH)
+
+
+@frozen
+class Decisions:
+    """All that is settled before the hosts compare their files.
+
+    - ``hosts``: those of each service; ``local`` has the services of each host.
+    - ``kept``: the skipped hosts on which each service stays placed.
+    - ``stopping``: the services that stop for a move, by source.
+    - ``removed``: each host and service whose containers go before the starts.
+    - ``dropped``: the services that the project loses.
+    """
+
+    bundle: Bundle = field(repr=False)
+    states: States = field(repr=False)
+    intent: Intent
+    around: Surroundings
+    places: Mapping[str, Place]
+    hosts: Mapping[str, Sequence[str]]
+    local: Mapping[str, Sequence[str]]
+    kept: Mapping[str, Sequence[str]]
+    data: DataPlan
+    stopping: Mapping[str, Sequence[str]]
+    removed: frozenset[tuple[str, str]]
+    dropped: frozenset[str]
+    images: ImagePlan = field(repr=False)
+
+
+def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surroundings) -> Decisions:
+    """Place the services, and apply the rules for data and images. Raises `Refused`."""
+    drained = [host for host, state in states.items() if state.is_drained and host not in intent.reopened]
+    wishes = drop_barred_wishes(bundle, states, intent.wishes, intent.typed, drained, intent.away)
+    versions = intent.target.versions if intent.target else {}
+    former = {name: version["hosts"] for name, version in versions.items()}
+    places = place_services(bundle, states, wishes, intent.choices, drained, intent.away, former)
+    hosts = {name: place.hosts for name, place in places.items()}
+    local = {host: [name for name in hosts if host in hosts[name]] for host in states}
+    kept = find_kept_hosts(bundle, find_placement(states), wishes, intent.away)
+    data = plan_data(
+        bundle,
+        states,
+        hosts,
+        intent.choices,
+        removes_orphans=intent.remove_orphans,
+        namesake=around.namesake,
+        kept=kept,
+    )
+    stopping = list_stopping(data, local)
+    images = ImagePlanner(
+        bundle=bundle,
+        states=states,
+        places=hosts,
+        moving=data.moving,
+        archives=around.archives,
+        can_build=around.can_build,
+        pull=intent.pull,
+        now=intent.time,
+        pinned=versions,
+        moves_tags_back=intent.moves_tags_back,
+        refetched=intent.refetched,
+    ).plan_images()
+    return Decisions(
+        bundle=bundle,
+        states=states,
+        intent=intent,
+        around=around,
+        places=places,
+        hosts=hosts,
+        local=local,
+        kept=kept,
+        data=data,
+        stopping=stopping,
+        removed=frozenset((*data.replaced, *((h, name) for h in stopping for name in stopping[h]))),
+        dropped=_list_dropped(bundle, states, intent),
+        images=images,
+    )
+
+
+def _list_dropped(bundle: Bundle, states: States, intent: Intent) -> frozenset[str]:
+    present = (container.service for state in states.values() for container in state.containers)
+    orphans = frozenset((*find_placement(states)["services"], *present)) - {
+        *bundle.services,
+        *bundle.unselected,
+    }
+    if intent.remove_orphans:
+        return orphans
+    # A service with data goes only on request.
+    return orphans.intersection(intent.target.removed if intent.target else ()) - list_stateful(states)

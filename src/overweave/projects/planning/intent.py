@@ -1,0 +1,69 @@
+"""What the planner is asked to do with one project."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import field
+from pathlib import Path
+from typing import NamedTuple
+
+from overweave.agent.model.releases import UP
+from overweave.core.frozen import frozen
+from overweave.projects.data.choices import Choices
+from overweave.projects.releases.history import Target
+
+from .placement import Wishes
+
+DRAIN_SECONDS, WAIT_SECONDS = 5.0, 600.0
+
+
+class Restore(NamedTuple):
+    """A shell ``command`` in a service's container reads the ``backup``, before anybody can reach it."""
+
+    service: str
+    backup: Path
+    command: str
+
+
+class Cause(NamedTuple):
+    """The change as the hosts record it: its kind, the host that it is about, and the release to which it
+    rolls the whole project back. The planner decides nothing by it."""
+
+    kind: str = UP
+    host: str = ""
+    release: int = 0
+
+
+@frozen
+class Intent:
+    """The run begins at ``time``, and is that of ``who``.
+
+    - ``typed``: those of the ``wishes`` that the command line has. The others yield to a drained or lost
+      host.
+    - ``reopened``: the drained hosts that may get services.
+    - ``away``: the hosts that the run skips.
+    - ``target``: the kept versions that the services get, without any job; None for the user's files.
+    - ``forced``: the services that are recreated even if nothing has changed.
+    - ``moves_tags_back``: the images' names mean the target's images again, also if we did not build them.
+    - ``refetched``: the services that take a new image if no host has that of the target.
+    - ``kept_releases``: 0 keeps the number that the hosts have.
+    """
+
+    wishes: Wishes = field(default_factory=dict)
+    typed: Collection[str] = ()
+    reopened: Collection[str] = ()
+    away: Collection[str] = ()
+    choices: Choices = field(default_factory=Choices)
+    target: Target | None = None
+    restore: Restore | None = None
+    forced: Collection[str] = ()
+    pull: bool = False
+    moves_tags_back: bool = False
+    refetched: Collection[str] = ()
+    remove_orphans: bool = False
+    kept_releases: int = 0
+    seconds: float = WAIT_SECONDS
+    drain: float = DRAIN_SECONDS
+    cause: Cause = field(default_factory=Cause)
+    who: str = ""
+    time: float = 0

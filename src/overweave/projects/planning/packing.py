@@ -1,0 +1,83 @@
+"""Packs each host's shipment for the decided placement. Pure.
+
+A kept project may have parts from several snapshots. A host gets the Compose files of one part. The services
+of the others are its guests: Compose resolves their definitions beforehand, and our override holds these.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import field
+from functools import cached_property
+from typing import NamedTuple
+
+from overweave.agent.model.placement import ProjectRecord
+from overweave.core.frozen import frozen
+from overweave.projects.reading.model import Bundle
+
+from .decisions import Decisions
+from .held import Definitions, hold_services
+from .shipment import Shipment, pack_services
+
+
+class Guests(NamedTuple):
+    """Services of one part on a host, and the files in which Compose finds them."""
+
+    host: str
+    services: Sequence[str]
+    shipment: Shipment
+
+
+def list_guests(decisions: Decisions) -> Iterator[Guests]:
+    """Yield the services whose definitions `Packer` needs."""
+    for host, names in decisions.local.items():
+        for part in decisions.bundle.list_parts(names)[1:]:
+            own = [name for name in names if name in part.services]
+            yield Guests(host, own, pack_part(decisions, part, host))
+
+
+def pack_part(decisions: Decisions, part: Bundle, host: str) -> Shipment:
+    """Return the files that a host would get if the project had no other part."""
+    names = [name for name in decisions.local[host] if name in part.services]
+    return pack_services(
+        part, names, _foresee_record(decisions, host), decisions.data.name_volumes(host, names)
+    )
+
+
+def _foresee_record(decisions: Decisions, host: str) -> ProjectRecord:
+    return decisions.states[host].record | {"kept_images": decisions.images.tags[host]}
+
+
+@frozen
+class Packer:
+    """``resolved`` has the definitions of each host's guests."""
+
+    decisions: Decisions
+    resolved: Mapping[str, Sequence[Definitions]] = field(default_factory=dict, repr=False)
+
+    @cached_property
+    def shipments(self) -> dict[str, Shipment]:
+        """Those of the hosts that have services or files of the project."""
+        local, states = self.decisions.local, self.decisions.states
+        return {host: self.pack_host(host) for host in local if local[host] or states[host].has_files}
+
+    def pack_host(self, host: str, without: Collection[str] = ()) -> Shipment:
+        decisions, choices = self.decisions, self.decisions.intent.choices
+        names = [name for name in decisions.local[host] if name not in without]
+        renewed = [image for at, image in decisions.images.changed if at == host]
+        held = hold_services(
+            decisions.bundle, decisions.states[host], names, renewed, self.resolved.get(host, ())
+        )
+        shipment = pack_services(
+            decisions.bundle,
+            names,
+            _foresee_record(decisions, host),
+            decisions.data.name_volumes(host, names),
+            held,
+            decisions.bundle.list_parts(decisions.local[host])[0],
+        )
+        shipment.named = {
+            "replaced": shipment.locate_named(choices.replaced_paths),
+            "deleted": shipment.locate_named(choices.deleted_paths),
+        }
+        return shipment

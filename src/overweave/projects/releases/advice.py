@@ -1,0 +1,49 @@
+"""Words the commands that finish or undo an unfinished change. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection
+
+from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN, History
+
+from .history import get_attempt
+
+MOVE_OPTION = "--move-data"
+
+
+def advise_on_unfinished(project: str, history: History, services: Collection[str]) -> str:
+    """Return the ways on from the change that has left these services unfinished."""
+    attempts = {name: get_attempt(history, name) for name in services}
+    first = next(iter(attempts.values()))
+    answers = [
+        word
+        for name, attempt in attempts.items()
+        for option in attempt["answers"]
+        for word in (option, f"{project}/{name}")
+    ]
+    moving = [MOVE_OPTION] if MOVE_OPTION in answers else []
+    drain, rollback = ["drain", first["host"]], ["rollback", "-p", project]
+    if first["kind"] == FAIL_OVER:
+        return "the same `overweave runbook.fail-over` finishes it"
+    if first["kind"] == DRAIN:
+        return _word_ways([*drain, *answers], [*drain, "--undo", *moving])
+    if first["kind"] == UNDRAIN:
+        return _word_ways([*drain, "--undo", *answers], [*drain, *moving])
+    if first["kind"] == ROLLBACK:
+        goal = ["--to", str(first["release"])] if first["release"] else sorted(services)
+        return _word_ways([*rollback, *goal, *answers], [*rollback, "--to", str(history["current"])])
+    return _word_ways(["up", "-p", project, *answers], rollback if history["running"] else [])
+
+
+def advise_on_catching_up(project: str, history: History) -> str:
+    """Return the command that gives a skipped host what the others run. After a rollback, that is not what
+    the user's files have."""
+    if history["has_returned"]:
+        return shlex.join(("overweave", "rollback", "-p", project, "--to", str(history["current"])))
+    return "overweave up"
+
+
+def _word_ways(finishing: list[str], undoing: list[str]) -> str:
+    ways = (("finishes", finishing), ("undoes", undoing))
+    return "; ".join(f"`overweave {shlex.join(words)}` {verb} it" for verb, words in ways if words)

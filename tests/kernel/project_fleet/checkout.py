@@ -1,0 +1,65 @@
+"""The files of the projects in the tests of the kernel tier."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from pathlib import Path
+
+MOUNTS = ("data:/data", "other:/data", "/mnt/pg:/data", "./pg:/data", "")
+"""Of the database. Without one, its image gives it an anonymous volume."""
+
+
+def write_project(folder, service="db", mount=MOUNTS[0], others=None, **more):
+    services = {
+        service: {"image": "db-volume", "volumes": [mount] if mount else [], **more},
+        "web": {"image": "web", "volumes": ["./www:/www"]},
+        **(others or {}),
+    }
+    (folder / "www").mkdir(parents=True, exist_ok=True)
+    (folder / "compose.yaml").write_text(
+        json.dumps({"services": services, "volumes": {"data": None, "other": None}})
+    )
+
+
+def write_blog(folder, version):
+    folder.mkdir(exist_ok=True)
+    services = {"blog": {"image": "blog", "environment": {"VERSION": str(version)}}}
+    (folder / "compose.yaml").write_text(json.dumps({"services": services}))
+
+
+@dataclass
+class Checkout:
+    """A shop with a database, a job, an api that starts first, and a reader of the uploads.
+
+    ``fault`` makes the release fail: "api" never gets healthy, and "migrate" exits with 1.
+    """
+
+    folder: Path
+    mount: str = MOUNTS[0]
+    service: str = "db"
+    version: int = 1
+    db_version: int = 1
+    fault: str = ""
+
+    def write(self):
+        environment = {"VERSION": str(self.version)}
+        others = {
+            "migrate": {
+                "image": "migrate",
+                "command": "false" if self.fault == "migrate" else "true",
+                "environment": environment,
+                "depends_on": [self.service],
+            },
+            "api": {
+                "image": f"api:{self.version // 2}",
+                "environment": environment | {"HEALTH": "bad" if self.fault == "api" else "good"},
+                "healthcheck": {"test": ["CMD", "true"]},
+                "deploy": {"update_config": {"order": "start-first"}},
+                "depends_on": {"migrate": {"condition": "service_completed_successfully"}},
+            },
+            "reader": {"image": "web", "volumes": ["./www:/www:ro"], "environment": environment},
+        }
+        write_project(
+            self.folder, self.service, self.mount, others, environment={"VERSION": str(self.db_version)}
+        )
