@@ -19,6 +19,7 @@ nav:
       - start.md
       - tutorial.md
       - up.md
+      - projects.md
       - logins.md
       - proxy.md
   - Change:
