@@ -8,6 +8,7 @@ import pytest
 from tests.harness import ci_list
 
 ROOT = Path(__file__).parents[2]
+EMERGENCIES = "emergencies rollback_drain_and_fail_over_keep_one_database_with_all_its_rows"
 CLAIMS = {
     "tests it between every two hosts": (
         "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]"
@@ -54,8 +55,8 @@ CLAIMS = {
     "destroys nothing that it did not write": (
         "up running_project_is_adopted_and_moves_with_its_data[26-swarm]"
     ),
-    "starts no service without": "up_data backup_is_restored_onto_another_host_as_the_manual_says",
-    "shows where the data is": "up_data backup_is_restored_onto_another_host_as_the_manual_says",
+    "starts no service without": EMERGENCIES,
+    "shows where the data is": EMERGENCIES,
     "A failed deployment of a network rolls back": (
         "take_back failure_in_last_step_rolls_back_and_restores_user_containers[docker28]"
     ),
@@ -102,6 +103,7 @@ PROMISES = {
         "up project_starts_in_order_and_updates_only_what_changed[26-swarm]",
         "up running_project_is_adopted_and_moves_with_its_data[26-swarm]",
     ),
+    "a rollback, a drain and a fail-over leave one database, with its rows": (EMERGENCIES,),
     "a removed network stays removed": (
         RETURNING_HOST,
         "swarm_return removed_host_returns_as_printed_and_revives_no_network[leader]",
