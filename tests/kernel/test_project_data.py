@@ -44,7 +44,7 @@ class Shop:
             host.name: sorted(map(os.path.basename, host.read_files(container.mounts[0]["Source"])))
             for host in self.hosts
             for container in host.engine.containers
-            if container.is_running and container.service != "web"
+            if container.is_running and container.service in ("db", "pg")
         }
 
     def plan(self, command="", hosts=None, **more):

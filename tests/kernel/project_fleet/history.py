@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import random
+import re
 import shutil
 import sys
 import tempfile
@@ -214,7 +215,7 @@ class History(Operator):
             if self.list_versions("api") != former or any(api.health != "healthy" for api in apis):
                 self.broken.append(f"the undo has left the api at {self.list_versions('api')}, not {former}")
         has_failed_undo = ending == FAILED and "could not be returned" in str(self.error)
-        if has_failed_undo and was_settled and "does not start" not in str(self.error):
+        if has_failed_undo and was_settled and not re.search("does not start|has ended", str(self.error)):
             self.broken.append(f"the undo has failed: {self.error}")
         return ending
 

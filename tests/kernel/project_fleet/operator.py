@@ -21,15 +21,15 @@ else:
     from tests.kernel.project_fleet import tool
 
 REMEDY = re.compile(r"`(--[^`]+|overweave (?:up|rollback|drain)[^`]*)`")
-NOT_TYPED = re.compile(r"HOST|SERVICE|--project|--skip-unreachable|--from-step")
-"""These need a name from the operator, another project, or other hosts."""
+NOT_TYPED = re.compile(r"=HOST|--project")
+"""A hint with these needs a host from the operator, or is about another project."""
 MAX_REMEDIES = 6
 DONE, FAILED, CUT, REFUSED = "done", "failed", "cut", "refused"
 
 
 def list_remedies(text):
     """Return the options and the commands that a text offers, as words."""
-    words = (shlex.split(found) for found in REMEDY.findall(text) if not NOT_TYPED.search(found))
+    words = (shlex.split(found) for found in REMEDY.findall(text) if not NOT_TYPED.search(text))
     return [found[1:] if found[0] == "overweave" else found for found in words]
 
 

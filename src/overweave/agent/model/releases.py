@@ -64,7 +64,8 @@ class Attempt(TypedDict):
     """A change that has begun on a service, as far as it takes to finish or undo it.
 
     - ``host``: the one that is drained, taken back or lost.
-    - ``release``: where a rollback of the whole project leads; else 0.
+    - ``release``, ``services``: where a rollback leads, and which services it names. Without either, it leads
+      to the versions that last ran whole.
     - ``answers``: the options that the user has given for the service's data.
     - ``former``: the hosts that the service had when it was last whole.
     """
@@ -72,6 +73,7 @@ class Attempt(TypedDict):
     kind: str
     host: str
     release: int
+    services: list[str]
     answers: list[str]
     former: list[str]
 

@@ -79,7 +79,7 @@ def _start_isolated(project: HostProject, service: str, seconds: float) -> Any:
             variables=variables,
         )
     (container_id,) = (entry["Id"] for entry in project.list_entries([service]))
-    deadline = time.monotonic() + seconds
+    deadline, shown = time.monotonic() + seconds, time.monotonic()
     while True:
         await_container(project, container_id, service, Expectation(SERVER), deadline - time.monotonic())
         container = project.engine.get(f"/containers/{container_id}/json")
@@ -92,7 +92,9 @@ def _start_isolated(project: HostProject, service: str, seconds: float) -> Any:
             return container
         if time.monotonic() > deadline:
             raise Failure(f"service {service} listens on no port after {seconds:g} s (--timeout)")
-        send_frame(BUSY, f"waiting: {service} does not listen yet")
+        if time.monotonic() > shown + 5:
+            shown = time.monotonic()
+            send_frame(BUSY, f"waiting: {service} does not listen yet")
         time.sleep(0.5)
 
 

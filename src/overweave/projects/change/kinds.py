@@ -26,7 +26,7 @@ from overweave.projects.releases.history import (
     get_attempt,
     list_stateful,
 )
-from overweave.projects.survey.facts import States, find_placement
+from overweave.projects.survey.facts import States, find_placement, require_readable
 
 from .answers import find_host_name, find_service, parse_socket_users, read_choices, read_typed_places
 from .model import Change, Checkout, HostMark, Instructions, Kept, Networks
@@ -145,9 +145,12 @@ def for_rollback(survey: Survey, services: Sequence[str], number: int, instructi
     places = {service: hosts for service, hosts in _find_unmoved(states).items() if service not in left}
     subject = f"{', '.join(services)} of {name}" if services else name
     goal = f"release {number or target.number}" if number or not services else "the version before"
-    is_return = not services and target.number != history["current"]
+    leaves_running = target.number != history["current"] or compare_versions(
+        history["running"], target.versions
+    )
+    cause = Cause(ROLLBACK, release=number if services else target.number, services=services)
     return Change(
-        Cause(ROLLBACK, release=target.number if is_return else 0),
+        cause if leaves_running else Cause(ROLLBACK),
         [Kept(name, states, target, places, left, source=survey.sources.get(name))],
         instructions,
         question=f"This returns {subject} to {goal}.",
@@ -184,7 +187,7 @@ def _has_started(states: States, service: str, hosts: Collection[str]) -> bool:
 def _keep_running(survey: Survey, name: str, places: Wishes, moved: Collection[str] = ()) -> Kept:
     """Return a project at the versions that run. Unfinished services stay as they are, unless they are
     ``moved``."""
-    states = survey.projects[name]
+    require_readable(name, states := survey.projects[name])
     history, placement = find_history(states), find_placement(states)
     versions = {n: version for n, version in history["running"].items() if n in placement["services"]}
     # These were removed while a host of theirs was away.
@@ -272,24 +275,30 @@ def for_fail_over(survey: Survey, host: str, to: str, restore: Restore, instruct
     if target in survey.away:
         raise Refused("it does not answer, either", host=target, hint="take another host")
     states, word = survey.projects[name], f"{name}/{service}"
-    attempt = find_history(states)["attempts"].get(service)
-    # After that, clients may have written, and a second restore would set their rows aside.
-    is_restored = bool(attempt and attempt["kind"] == FAIL_OVER) and _has_started(states, service, [target])
-    return Change(
+    placing = instructions._replace(place=[*instructions.place, f"{word}={target}"])
+    change = Change(
         Cause(FAIL_OVER, lost),
         [_keep_running(survey, name, {}, moved=[service])],
-        instructions._replace(
-            place=[*instructions.place, f"{word}={target}"],
-            start_empty=[*instructions.start_empty, *([] if is_restored else [word])],
-        ),
-        restore=None if is_restored else restore._replace(service=service),
+        placing,
+        undoes_failure=False,
+    )
+    if service in _list_failing_over(states, lost) and _has_started(states, service, [target]):
+        # Clients may have written since, and a second restore would set their rows aside.
+        return replace(
+            change,
+            notes=[f"an earlier run has restored {service} on {target}, so {restore.backup} is not read"],
+            result=f"{service} runs on {target}, with the data that the earlier run has restored",
+        )
+    return replace(
+        change,
+        instructions=placing._replace(start_empty=[*instructions.start_empty, word]),
+        restore=restore._replace(service=service),
         question=f"This gives up the data of {service} on {lost}, and restores {restore.backup} on {target}.",
         result=f"{service} runs on {target}, with the data of {restore.backup}",
         notes=[
             "what was written since the backup is not in it, and no job runs",
             *warn_of_command(restore.command),
         ],
-        undoes_failure=False,
     )
 
 
@@ -315,7 +324,9 @@ def find_lost_service(survey: Survey, host: str, word: str) -> tuple[str, str]:
 def _list_lost_services(states: States, host: str) -> list[str]:
     """Return the services of a host, also those whose fail-over from it is unfinished."""
     placed = [name for name, hosts in find_placement(states)["services"].items() if host in hosts]
+    return placed + _list_failing_over(states, host)
+
+
+def _list_failing_over(states: States, host: str) -> list[str]:
     attempts = find_history(states)["attempts"]
-    return placed + [
-        n for n, found in attempts.items() if (found["kind"], found["host"]) == (FAIL_OVER, host)
-    ]
+    return [name for name, found in attempts.items() if (found["kind"], found["host"]) == (FAIL_OVER, host)]

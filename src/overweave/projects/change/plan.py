@@ -43,7 +43,6 @@ from overweave.projects.survey.facts import (
     States,
     find_placement,
     group_by_project,
-    require_readable,
     survey_host,
 )
 from overweave.projects.survey.remote import drop_started_program, start_programs
@@ -106,7 +105,7 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> list[
     read: list[tuple[Checkout | Kept, Bundle]] = []
     for project in change.projects:
         if isinstance(project, Checkout):
-            bundle = read_checkout(session, project, wishes[project.name], away)
+            bundle, wishes[project.name] = read_checkout(session, project, typed[project.name], away)
         else:
             assert project.target, "the first release is recorded before this"
             bundle = read_kept(
@@ -174,7 +173,6 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
     projects, unheard_of = [], list[str]()
     for order in orders:
         states = inspect_hosts(session, order.bundle, engines, order.intent)
-        require_readable(order.bundle.name, states)
         neighbours = [other.bundle.name for other in orders if other is not order]
         around = Surroundings(compose, session.fleet.images, neighbours)
         if not any(state.containers or state.record["placement"]["serial"] for state in states.values()):

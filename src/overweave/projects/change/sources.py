@@ -9,7 +9,7 @@ from pathlib import Path
 from overweave.agent.model.releases import compare_versions
 from overweave.core.protocols import Activity
 from overweave.overlay.session import Session
-from overweave.projects.hosts.skipping import list_absent_services
+from overweave.projects.hosts.skipping import list_absent_services, list_stale_places
 from overweave.projects.planning.placement import Wishes
 from overweave.projects.reading.model import Bundle
 from overweave.projects.reading.parts import merge_parts
@@ -22,21 +22,27 @@ from .model import Checkout, Kept
 
 
 def read_checkout(
-    session: Session, project: Checkout, wishes: Wishes, away: Collection[str]
-) -> Bundle | None:
-    """Return the project without the services whose hosts are all ``away``; None if none is left."""
-    bundle = project.bundle
+    session: Session, project: Checkout, typed: Wishes, away: Collection[str]
+) -> tuple[Bundle | None, Wishes]:
+    """Return the project without the services whose hosts are all ``away``, or None if none is left, and the
+    places that the inventory and the command line wish."""
+    bundle, listed = project.bundle, {n: hosts for n, hosts in project.places.items() if n not in typed}
     if not away:
-        return bundle
+        return bundle, {**listed, **typed}
     last = find_placement(survey_project(session, bundle.name))
+    for name in list_stale_places(last, listed, away):
+        hosts = ", ".join(last["services"][name])
+        session.progress("", f"warning: {name} stays on {hosts}; the inventory places it on a skipped host")
+        del listed[name]
+    wishes = {**listed, **typed}
     if not (absent := list_absent_services(bundle, last, wishes, away)):
-        return bundle
+        return bundle, wishes
     _warn_of_absent(session, bundle.name, absent)
     if not (others := [name for name in bundle.services if name not in absent]):
-        return None
+        return None, wishes
     reading = replace(project.reading, services=others, adds_dependencies=False)
     part = read_bundle(project.source, session.wanted.names, reading)
-    return replace(part, fleet_socket=bundle.fleet_socket, socket_option=bundle.socket_option)
+    return replace(part, fleet_socket=bundle.fleet_socket, socket_option=bundle.socket_option), wishes
 
 
 def read_kept(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from overweave.agent.model.releases import ROLLBACK, UNDO, UP, History
+from overweave.agent.model.releases import DRAIN, ROLLBACK, UNDO, UNDRAIN, UP, History
 from overweave.projects.planning.intent import Cause
 from overweave.projects.planning.plan import ProjectPlan
 from overweave.projects.releases.advice import advise_on_unfinished
@@ -41,14 +41,15 @@ def for_undo(failed: Change, project: ProjectPlan, states: States) -> Undoing:
     }
     # An earlier run that has failed may have replaced some, too.
     upgraded = list_stateful(states) & {*replaced, *find_history(before)["unfinished"]}
+    if failed.cause.kind in (DRAIN, UNDRAIN):
+        # A move changes no version. If a service has written on its new host, the data's rules keep it there.
+        upgraded = set()
     change = _make_change(failed, project, states, upgraded)
     left = sorted(upgraded & project.bundle.services.keys())
     lines = [f"{name} is back at release {history['current']}{', except for this:' if left else ''}"]
     lines = lines if change else []
     if left:
-        version = {UP: "the new version", ROLLBACK: "the older version"}.get(
-            failed.cause.kind, "its new place"
-        )
+        version = "the older version" if failed.cause.kind == ROLLBACK else "the new version"
         lines.append(
             f"{', '.join(left)} stays at {version}, which may have changed its data; "
             f"{_advise(failed, name, history, left)}"
@@ -89,11 +90,13 @@ def _make_change(
     if not versions.keys() & own - left:
         return None
     added = own - history["running"].keys() - {*former["services"], *left}
+    groups = (group.services for group in project.bundle.summary.groups)
+    pinned = {name for group in groups if left.intersection(group) for name in group}
     kept = Kept(
         project.name,
         states,
         Target(history["current"], versions, added),
-        places={name: former["services"][name] for name in versions.keys() & own - left},
+        places={name: former["services"][name] for name in versions.keys() & own - left - pinned},
         left=left,
         fleet_socket=former["fleet_socket"],
     )

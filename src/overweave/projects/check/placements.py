@@ -69,7 +69,11 @@ def check_placements(
             findings += _find_unfinished(name, states, ignored)
             findings += _warn_of_failures(name, states)
             findings += _warn_of_skipped_hosts(name, placement, states)
-            findings += (_warn_of_images(name, *entry) for entry in find_differing_replicas(states).items())
+            differing = find_differing_replicas(states)
+            # A host that is behind has its own finding, with the right command.
+            findings += (
+                _warn_of_images(name, s, differing[s]) for s in differing if s not in placement["behind"]
+            )
         expected = {} if placement["is_down"] else placement["services"]
         lost = [
             service

@@ -14,6 +14,11 @@ from overweave.core.errors import UsageError
 
 EXAMPLE = "psql -U postgres -v ON_ERROR_STOP=1"
 HEAD_BYTES = 4096
+SQL_PREAMBLE = re.compile(
+    rb"^(--|SET \w+ = |SELECT pg_catalog\.set_config\(|\\(un)?restrict |/\*M?!\d+(\\-| SET )).*", re.MULTILINE
+)
+"""The lines that pg_dump and mysqldump write for a database without any table. A server takes them without
+an error, and changes its files all the same when it stops."""
 
 
 def require_backup(file: str, command: str) -> None:
@@ -26,9 +31,10 @@ def require_backup(file: str, command: str) -> None:
         head = _read_head(file)
     except (OSError, EOFError, zlib.error, lzma.LZMAError) as e:
         raise UsageError(f"the backup {file} can't be read: {e}", hint="take another one") from e
-    if len(head) < HEAD_BYTES and not head.strip():
+    if len(head) < HEAD_BYTES and not SQL_PREAMBLE.sub(b"", head).strip():
         raise UsageError(
-            f"the backup {file} is empty", hint="the dump has probably failed: take an earlier one"
+            f"the backup {file} is empty",
+            hint="the dump has failed, or is that of the wrong database: take another one",
         )
 
 

@@ -25,6 +25,15 @@ def _find_wanted_hosts(bundle: Bundle, last: Placement, wishes: Hosts) -> Hosts:
     return wanted
 
 
+def list_stale_places(last: Placement, places: Hosts, away: Collection[str]) -> list[str]:
+    """Return the services whose ``places`` have a skipped host that they have left, as after a fail-over."""
+    return [
+        name
+        for name, hosts in places.items()
+        if name in last["services"] and any(h in away and h not in last["services"][name] for h in hosts)
+    ]
+
+
 def list_absent_services(bundle: Bundle, last: Placement, wishes: Hosts, away: Collection[str]) -> list[str]:
     """Return the services all of whose hosts are ``away``."""
     return [name for name, hosts in _find_wanted_hosts(bundle, last, wishes).items() if {*hosts} <= {*away}]

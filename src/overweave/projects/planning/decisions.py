@@ -18,7 +18,7 @@ from overweave.projects.survey.compose_program import FIRST_WITH_STABLE_HASH, Ho
 from overweave.projects.survey.facts import States, find_placement
 
 from .intent import Intent
-from .placement import Place, drop_barred_wishes, place_services
+from .placement import Place, drop_drained, place_services
 
 
 @frozen
@@ -67,7 +67,7 @@ class Decisions:
 def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surroundings) -> Decisions:
     """Place the services, and apply the rules for data and images. Raises `Refused`."""
     drained = [host for host, state in states.items() if state.is_drained and host not in intent.reopened]
-    wishes = drop_barred_wishes(bundle, states, intent.wishes, intent.typed, drained, intent.away)
+    wishes = drop_drained(bundle, states, intent.wishes, intent.typed, drained)
     versions = intent.target.versions if intent.target else {}
     former = {name: version["hosts"] for name, version in versions.items()}
     places = place_services(bundle, states, wishes, intent.choices, drained, intent.away, former)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import field
 from pathlib import Path
 from typing import NamedTuple
@@ -26,20 +26,20 @@ class Restore(NamedTuple):
 
 
 class Cause(NamedTuple):
-    """The change as the hosts record it: its kind, the host that it is about, and the release to which it
-    rolls the whole project back. The planner decides nothing by it."""
+    """The change as the hosts record it: its kind, the host that it is about, and the release and the
+    services of a rollback. The planner decides nothing by it."""
 
     kind: str = UP
     host: str = ""
     release: int = 0
+    services: Sequence[str] = ()
 
 
 @frozen
 class Intent:
     """The run begins at ``time``, and is that of ``who``.
 
-    - ``typed``: those of the ``wishes`` that the command line has. The others yield to a drained or lost
-      host.
+    - ``typed``: those of the ``wishes`` that the command line has. The others yield to a drained host.
     - ``reopened``: the drained hosts that may get services.
     - ``away``: the hosts that the run skips.
     - ``target``: the kept versions that the services get, without any job; None for the user's files.

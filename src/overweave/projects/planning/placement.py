@@ -23,28 +23,22 @@ class Place(NamedTuple):
     why: str
 
 
-def drop_barred_wishes(
-    bundle: Bundle,
-    states: States,
-    wishes: Wishes,
-    typed: Collection[str],
-    drained: Collection[str],
-    away: Collection[str],
+def drop_drained(
+    bundle: Bundle, states: States, wishes: Wishes, typed: Collection[str], drained: Collection[str]
 ) -> Wishes:
-    """Leave out the wishes that would bring a service back to a drained host, or to a skipped one that it has
-    left. Raises `Refused` for a drained host that the user has ``typed``, or that a new service is to get."""
+    """Leave out the wishes that would bring a service back to a drained host. Raises `Refused` for one that
+    the user has ``typed``, or that is for a new service."""
     recorded, kept = find_placement(states)["services"], dict[str, Sequence[str]]()
     for name, hosts in wishes.items():
-        added = [host for host in hosts if host not in recorded.get(name, ())]
+        added = (host for host in hosts if host not in recorded.get(name, ()))
         barred = [host for host in added if host in drained and not _has_remained(states, name, host)]
-        is_outdated = name in recorded and name not in typed
-        if barred and name in bundle.services and not is_outdated:
+        if not barred:
+            kept[name] = hosts
+        elif name in bundle.services and (name in typed or name not in recorded):
             raise Refused(
                 f"service {name} can't be placed on {barred[0]}, which is drained",
                 hint=f"take another host; `overweave drain {quote(barred[0])} --undo` ends the drain",
             )
-        if not (barred or (is_outdated and any(host in away for host in added))):
-            kept[name] = hosts
     return kept
 
 

@@ -31,8 +31,9 @@ def advise_on_unfinished(project: str, history: History, services: Collection[st
     if first["kind"] == UNDRAIN:
         return _word_ways([*drain, "--undo", *answers], [*drain, *moving])
     if first["kind"] == ROLLBACK:
-        goal = ["--to", str(first["release"])] if first["release"] else sorted(services)
-        return _word_ways([*rollback, *goal, *answers], [*rollback, "--to", str(history["current"])])
+        goal = [*first["services"], *(["--to", str(first["release"])] if first["release"] else ())]
+        back = [*rollback, "--to", str(history["current"])] if goal else []
+        return _word_ways([*rollback, *goal, *answers], back)
     return _word_ways(["up", "-p", project, *answers], rollback if history["running"] else [])
 
 

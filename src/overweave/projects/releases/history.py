@@ -8,7 +8,6 @@ from shlex import quote
 from typing import NamedTuple
 
 from overweave.agent.model.releases import (
-    ROLLBACK,
     UP,
     Attempt,
     History,
@@ -48,7 +47,9 @@ def choose_newest(histories: Collection[History]) -> History:
 
 def get_attempt(history: History, service: str) -> Attempt:
     """Return the change that has left a service unfinished. Format 1 did not record which it was."""
-    return history["attempts"].get(service) or Attempt(kind=UP, host="", release=0, answers=[], former=[])
+    return history["attempts"].get(service) or Attempt(
+        kind=UP, host="", release=0, services=[], answers=[], former=[]
+    )
 
 
 def list_stateful(states: States) -> set[str]:
@@ -189,19 +190,20 @@ def _find_interrupted_rollback(history: History) -> int:
     """Return the release to which an unfinished rollback leads, so that the same command goes on; 0 for
     none."""
     attempts = (get_attempt(history, name) for name in history["unfinished"])
-    numbers = {attempt["release"] for attempt in attempts if attempt["kind"] == ROLLBACK}
+    numbers = {attempt["release"] for attempt in attempts if not attempt["services"]}
     return max(numbers.intersection(release["number"] for release in history["releases"]), default=0)
 
 
 def _choose_version(project: str, history: History, name: str, named: Release | None) -> Version:
     """Return a service's version in a named release, or else the one that it had before its present one."""
-    running = history["running"].get(name)
+    running, attempt = history["running"].get(name), get_attempt(history, name)
+    if not named and name in attempt["services"]:
+        # The same command goes on where it was cut off.
+        named = next((r for r in history["releases"] if r["number"] == attempt["release"]), None)
+    elif not named and running and name in history["unfinished"]:
+        return running
     if named and name in named["versions"]:
         return named["versions"][name]
-    if not named and running and name in history["unfinished"]:
-        attempt = get_attempt(history, name)
-        if attempt["kind"] != ROLLBACK or attempt["release"]:
-            return running
     earlier = [release["versions"].get(name) for release in list_lineage(history)]
     present = next((index for index, found in enumerate(earlier) if not describe_change(found, running)), 0)
     for version in () if named else filter(None, earlier[present:]):

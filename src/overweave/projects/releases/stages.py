@@ -80,6 +80,7 @@ def _make_attempt(decided: Decisions, service: str) -> Attempt:
         kind=cause.kind,
         host=cause.host,
         release=cause.release,
+        services=list(cause.services),
         answers=[answer.value for answer in relevant if answer in given],
         former=find_placement(decided.states)["services"].get(service, []),
     )
