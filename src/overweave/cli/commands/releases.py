@@ -70,9 +70,9 @@ def rollback(
     """
     Return a project, or some services, to the release that ran before.
 
-    Replaces the containers as `up` does, from the files and images that the hosts have kept, so with --project
-    it needs no files. After an update that is half done, it returns to the last whole release. It undoes no
-    migration.
+    Replaces the containers as `up` does, from the files and images that the hosts have kept, so with
+    --project it needs no files. After an update that is half done, it returns to the last whole release. It
+    undoes no migration.
 
     Example: overweave rollback web
     """

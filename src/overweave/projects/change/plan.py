@@ -27,6 +27,7 @@ from overweave.projects.planning.decisions import Surroundings, decide_project
 from overweave.projects.planning.intent import Intent
 from overweave.projects.planning.obstacles import find_double_claims, list_claims
 from overweave.projects.planning.packing import Packer, list_guests
+from overweave.projects.planning.placement import Wishes
 from overweave.projects.planning.plan import ProjectPlan, plan_project
 from overweave.projects.planning.proxies import give_fleet_socket, require_fleet_socket
 from overweave.projects.reading.model import Bundle
@@ -101,7 +102,7 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> list[
     """Read the projects and the options of a change. Kept files go into the private folder ``work``. Raises
     `UsageError` and `Refused`."""
     typed, away = read_typed_places(change, session.wanted), list_away(session)
-    wishes = {project.name: {**project.places, **typed[project.name]} for project in change.projects}
+    wishes: dict[str, Wishes] = {p.name: {**p.places, **typed[p.name]} for p in change.projects}
     read: list[tuple[Checkout | Kept, Bundle]] = []
     for project in change.projects:
         if isinstance(project, Checkout):

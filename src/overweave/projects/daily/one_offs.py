@@ -10,6 +10,7 @@ from overweave.agent.model.placement import ServiceContainer
 from overweave.agent.project.one_offs import find_release_image, list_one_offs
 from overweave.core.errors import Refused
 from overweave.overlay.session import Session
+from overweave.projects.releases.advice import advise_on_catching_up, advise_on_unfinished
 from overweave.projects.releases.history import find_history
 from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
@@ -62,10 +63,11 @@ def _find_image(session: Session, project: str, states: States, service: str, ho
     if service in history["unfinished"]:
         raise Refused(
             f"the update of {service} is half done, so its files may not be those of a release",
-            hint=f"`overweave rollback -p {project}` takes it back; {deploy} finishes it",
+            hint=advise_on_unfinished(project, history, [service]),
         )
     if host in find_placement(states)["behind"].get(service, ()):
-        raise Refused(f"{service} has missed an update here", host=host, hint=f"{deploy} catches up")
+        hint = f"`{advise_on_catching_up(project, history)}` catches up"
+        raise Refused(f"{service} has missed an update here", host=host, hint=hint)
     version = history["running"].get(service)
     contents = version["images"].get("", []) if version else []
     image = RemoteProject(project).call(session, host, find_release_image, service, contents)

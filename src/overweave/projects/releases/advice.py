@@ -42,7 +42,7 @@ def advise_on_catching_up(project: str, history: History) -> str:
     the user's files have."""
     if history["has_returned"]:
         return shlex.join(("overweave", "rollback", "-p", project, "--to", str(history["current"])))
-    return "overweave up"
+    return shlex.join(("overweave", "up", "-p", project))
 
 
 def _word_ways(finishing: list[str], undoing: list[str]) -> str:
