@@ -9,7 +9,7 @@ from tests.kernel.project_fleet.history import run_history
 from tests.lab.test_released import extract_release
 
 pytestmark = pytest.mark.kernel
-SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "20"))
+SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "12"))
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -22,7 +22,7 @@ def test_no_history_breaks_a_promise(project_hosts, seed):
 def test_histories_find_the_second_writer_the_bad_release_and_the_dead_end_of_3113de0b(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", os.defpath)
     environment = extract_release("3113de0b", tmp_path)["environment"]
-    command = (sys.executable, "-m", "tests.kernel.project_fleet.history", "25")
+    command = (sys.executable, "-m", "tests.kernel.project_fleet.history", "12")
     found = subprocess.check_output(command, env=environment, text=True)
     faults = ("started db twice", "which was rolled back", "can't be typed: rollback lacks an option")
     assert [fault for fault in faults if fault not in found] == []

@@ -102,6 +102,8 @@ class _Dialogue:
     def confirm_plan(self, planned: ChangePlan, plan: Plan) -> None:
         from overweave.cli.commands.overlay import asking
 
+        if planned.change.mark and not plan:
+            return  # The report of a drain says that there is nothing to do.
         run, is_first = self._run, not self._seen
         stages = (
             replace(stage, steps=tuple(s for s in stage.steps if (s.host, str(s)) not in self._seen))
