@@ -259,7 +259,8 @@ def test_fail_over_restores_the_running_release_before_the_service_has_a_network
     shop.b.engine.on_start = lambda c: seen.append(
         (c.networks, len(shop.b.read_files(c.mounts[0]["Source"])))
     )
-    assert [host.name for host in shop.fail_over().planned.lost_hosts] == ["c"]
+    planned = shop.fail_over().planned
+    assert ([host.name for host in planned.lost_hosts], planned.projects[0].variables) == (["c"], [])
     assert seen == [(["none"], 0), (["shop_default"], 1)]
     assert (len(shop.list_ids() - before), shop.list_versions("api"), shop.jobs) == (1, {"a": 1}, [2])
     shop.type("drain b --to a --move-data", shop.hosts[:2], away=["c"])

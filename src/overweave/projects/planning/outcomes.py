@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from shlex import quote
 from typing import NamedTuple
 
@@ -87,12 +87,13 @@ def list_host_files(host: str, shipment: Shipment, actions: Mapping[str, str]) -
         )
 
 
-def find_changed_variables(bundle: Bundle, states: States) -> list[str]:
-    """Return the names of the variables with which some service was started, and that now differ."""
+def find_changed_variables(bundle: Bundle, states: States, is_left: Callable[[str, str], bool]) -> list[str]:
+    """Return the names of the variables with which some service was started, and that now differ. A service
+    that ``is_left`` alone on a host does not count."""
     names = set()
-    for state in states.values():
+    for host, state in states.items():
         for name, last in state.record["started"].items():
-            if name in bundle.services and "variables" in last:
+            if name in bundle.services and "variables" in last and not is_left(name, host):
                 names |= {key for key, _ in last["variables"].items() ^ bundle.digest_variables(name).items()}
     # A kept release has these in its variables, and the user's files seldom do.
     return sorted(names - {"COMPOSE_PROJECT_NAME", "COMPOSE_FILE", "COMPOSE_PROFILES"})

@@ -135,7 +135,7 @@ class _ProjectPlanner:
             containers=foresee_containers(bundle, decided.hosts),
             moving=data.moving,
             files=unusual,
-            variables=find_changed_variables(bundle, states),
+            variables=find_changed_variables(bundle, states, self._starter.skips_job),
             attachments=find_changed_attachments(
                 bundle, states, self.packer.shipments, {h: found.actions for h, found in self.files.items()}
             ),
