@@ -131,7 +131,7 @@ def test_check_advises_commands_that_end_an_interrupted_drain(shop, way, host):
     shop.start().b.on_send = cut_at_copy
     shop.fail("drain c --to b --move-data")
     shop.b.on_send = lambda data: data
-    (fix,) = {finding.fix for finding in shop.list_findings()}
+    (fix,) = {f.fix.removeprefix("its move is unfinished: ") for f in shop.list_findings()}
     shop.type(re.findall("`overweave (.*?)`", fix)[way])
     assert (shop.list_databases()[host], shop.list_findings()) == (["row"], [])
 

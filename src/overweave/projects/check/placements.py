@@ -193,17 +193,20 @@ def _advise_start(project: str, service: str, states: States) -> str:
     from overweave.projects.releases.history import find_history
     from overweave.projects.survey.facts import find_placement
 
-    history = find_history(states)
+    history, word = find_history(states), quote(service)
+    advice = ""
     if service in history["attempts"]:
-        return to_safe_line(advise_on_unfinished(project, history, [service]), 1000)
+        advice = to_safe_line(advise_on_unfinished(project, history, [service]), 1000)
     for place in find_placement(states)["data"].values():
         is_moving = place["next"] and place["hosts"] and not {*place["next"]} & {*place["hosts"]}
         if is_moving and any(name == service for name, _ in place["mounts"]):
-            return (
-                f"its move is unfinished: `overweave up --move-data {quote(service)}` finishes it, and "
-                f"goes back with `--place {quote(service)}={','.join(place['hosts'])}`"
+            # Format 1 has not recorded which task began it.
+            by_up = (
+                f"`overweave up --move-data {word}` finishes it, and goes back with "
+                f"`--place {word}={','.join(place['hosts'])}`"
             )
-    return f"`overweave up` starts it; `overweave logs -p {quote(project)} {quote(service)}` has its log"
+            return f"its move is unfinished: {advice or by_up}"
+    return advice or f"`overweave up` starts it; `overweave logs -p {quote(project)} {word}` has its log"
 
 
 def _names_all_members(session: Session) -> bool:
