@@ -11,7 +11,8 @@ What it does: the runbook shuts the lost host out, starts the service on the oth
 and gives the backup to the command of `--restore` in its container. Clients reach the service only after that
 has succeeded. No job runs, and all services keep their versions. If the lost host is back, the last step
 removes its old container and adds it again. Otherwise, run the same command later with `--from-step return`.
-If your inventory places the service, enter its new host there.
+If your inventory places the service, enter its new host there. The command must stop at an error: for
+PostgreSQL, set `RESTORE='psql -U postgres -v ON_ERROR_STOP=1'`.
 
 Where it stops: if the host answers, if the service is not placed there, if the backup is empty, or if the
 restore fails or changes nothing. The same command then begins anew, and sets aside what was restored.
@@ -59,7 +60,9 @@ def fail_over(
     """
     Fail a service over, restore its backup, and take its host back.
 
-    Example: overweave runbook.fail-over db1 db db2 db.sql --restore 'psql -U postgres -v ON_ERROR_STOP=1'
+    The command must stop at an error. For PostgreSQL, set RESTORE='psql -U postgres -v ON_ERROR_STOP=1'.
+
+    Example: overweave runbook.fail-over db1 db db2 db.sql --restore "$RESTORE"
     """
     selection = runbook.Selection(compose, project, env_file)
 
