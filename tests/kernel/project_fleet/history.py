@@ -54,12 +54,15 @@ STATELESS = ("api", "blog")
 
 class History(Operator):
     """``is_settled`` says that the last command has left the shop whole. ``rejected`` has the versions of the
-    api that were rolled back, and ``drained`` the hosts that the operator has tried to drain."""
+    api that were rolled back, and ``drained`` the hosts that the operator has tried to drain. After a
+    rollback of one service or to a number, the history ``has_left_line``: a version that was rolled back in
+    one release may then rightly be part of another."""
 
     def __init__(self, hosts, folder, seed):
         super().__init__(hosts, folder / "shop", random.Random(seed))
         self.is_settled, self.awaits_adoption, self.has_lost_data = False, False, False
         self.last_command, self.rejected, self.drained = ["up"], set(), []
+        self.has_left_line = False
         self.checkout = Checkout(self.folder, self.random.choice(MOUNTS))
         self.checkout.write()
         write_blog(folder / "blog", 0)
@@ -202,6 +205,8 @@ class History(Operator):
         """Type a command for the shop with its remedies, and examine what has come of it."""
         was_settled, former = self.is_settled, self.list_versions("api")
         ending = self.type_command(words, cuts)
+        if ending != REFUSED and self.task == "rollback" and {"api", "--to"} & {*self.typed}:
+            self.has_left_line = True
         if ending != REFUSED and self.task == "up":
             self.rejected.discard(self.checkout.version)
         if ending == DONE and "blog" in self.typed:
@@ -304,7 +309,7 @@ class History(Operator):
         if self.run_change(words, cuts=0.2) != DONE or self.task != "rollback" or self.away:
             return
         after = self.list_versions("api")
-        if after & self.rejected and after != before:
+        if after & self.rejected and after != before and not self.has_left_line:
             self.broken.append(f"a rollback has brought back {after}, which was rolled back")
         if self.list_ids(["blog"]) != blog:
             self.broken.append("a rollback of the shop has touched the blog")

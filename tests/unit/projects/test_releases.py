@@ -123,6 +123,13 @@ def test_rollback_after_a_step_forward_leads_to_where_that_began():
     assert list_settings(roll_back(history)) == "a"
 
 
+def test_interrupted_rollback_is_taken_back_to_what_ran_and_not_to_a_rejected_service():
+    history = roll_back(make_history("aa", "bb"), ["web"])
+    attempt = {"kind": "rollback", "host": "", "release": 1, "services": [], "answers": [], "former": []}
+    history |= {"unfinished": ["db"], "attempts": {"db": attempt}}
+    assert list_settings(roll_back(history, number=2)) == "ab"
+
+
 def test_history_of_format_1_gets_the_predecessors_that_its_changes_show():
     history = make_history("ab", history=roll_back(make_history("aa", "ba")))
     for release in history["releases"]:

@@ -175,7 +175,11 @@ def choose_target(project: str, history: History, services: Sequence[str], numbe
     if services:
         versions = {name: _choose_version(project, history, name, releases.get(number)) for name in services}
         return Target(history["current"], running | versions)
-    number = number or _find_interrupted_rollback(history)
+    if number == history["current"] and _is_leaving_release(history):
+        # That takes the rollback back, also to the services that had left this release before.
+        number = 0
+    else:
+        number = number or _find_interrupted_rollback(history)
     if unfinished and running and not number:
         return Target(history["current"], running, {*unfinished} - running.keys())
     if not number and not list_lineage(history)[1:]:
@@ -184,6 +188,12 @@ def choose_target(project: str, history: History, services: Sequence[str], numbe
     return Target(
         release["number"], release["versions"], {*running, *unfinished} - release["versions"].keys()
     )
+
+
+def _is_leaving_release(history: History) -> bool:
+    """Return whether an unfinished rollback leads away from the current release."""
+    attempts = (get_attempt(history, name) for name in history["unfinished"])
+    return any(found["services"] or found["release"] not in (0, history["current"]) for found in attempts)
 
 
 def _find_interrupted_rollback(history: History) -> int:
