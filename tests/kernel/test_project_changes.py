@@ -283,6 +283,12 @@ def test_failed_restore_leaves_no_database_and_can_be_repeated(shop, command, te
     assert shop.list_databases()["b"] == ["again"]
 
 
+def test_fail_over_may_take_a_drained_host(shop):
+    shop.start().type("drain b")
+    shop.fail_over()
+    assert shop.list_databases()["b"] == ["restored"]
+
+
 def test_fail_over_takes_no_other_version_from_the_checkout(shop):
     (shop.folder / "seed").mkdir(parents=True)
     (seed := shop.folder / "seed/users.sql").write_text("released")

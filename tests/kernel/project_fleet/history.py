@@ -314,6 +314,10 @@ class History(Operator):
         if self.list_ids(["blog"]) != blog:
             self.broken.append("a rollback of the shop has touched the blog")
         self.rejected |= before - after if was_settled else set()
+        if before != after and self.random.random() < 0.5:
+            # The attempt at a fix is no better.
+            self.release_version()
+            self.run_rollback()
 
     def run_drain(self):
         """Drain a host, or undo the last drain. No service changes its version by that."""

@@ -96,9 +96,11 @@ class Operator(Witness):
             steps.extend(plan.steps)
             self._waive_promises(words)
             if plan.steps and not self.cut_step and self.random.random() < cuts:
-                copies = [step for step in plan.steps if str(step).startswith("copy and verify")]
+                # The order of some steps follows that of a set, and a seed must give the same history.
+                choices = sorted(plan.steps, key=lambda step: (step.host, str(step)))
+                copies = [step for step in choices if str(step).startswith("copy and verify")]
                 self.cut_step = self.random.choice(
-                    copies if copies and self.random.random() < 0.4 else plan.steps
+                    copies if copies and self.random.random() < 0.4 else choices
                 )
 
         messages = self.random.randrange(4)

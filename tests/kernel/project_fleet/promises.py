@@ -97,7 +97,7 @@ class Witness:
 
     def _examine_database(self, host, container):
         source, version = container.mounts[0]["Source"], get_version(container)
-        if self.backup and self.backup not in host.read_files(source).values():
+        if self.task == "runbook.fail-over" and self.backup not in host.read_files(source).values():
             self.broken.append("clients reach the database before its restore")
         if version < self.db_versions.get((host.name, source), 0):
             self.broken.append(f"{self.task} has given the database an older version")

@@ -280,6 +280,8 @@ def for_fail_over(survey: Survey, host: str, to: str, restore: Restore, instruct
         Cause(FAIL_OVER, lost),
         [_keep_running(survey, name, {}, moved=[service])],
         placing,
+        # Ending its drain would first want the lost host's data back.
+        reopened=[target],
         undoes_failure=False,
     )
     if service in _list_failing_over(states, lost) and _has_started(states, service, [target]):
