@@ -138,6 +138,8 @@ class Engine:
                 self.pull_image(image)
             case ["save", image]:
                 return self._require_image(image)
+            case ["load"]:
+                raise DockerError("unexpected EOF")  # The sender's connection was cut.
             case ["load", image]:
                 self._loaded.add(image)
                 return f"Loaded image ID: {image}"

@@ -35,6 +35,7 @@ class Witness:
         self.precious = {host.name: {} for host in hosts}
         self.rows, self.twins, self.waived = {"db": {}, "web": {}}, {}, set()
         self.task, self.backup, self.db_versions = "up", "", {}
+        self._last_rows = {}
         # Hosts work in parallel.
         self._lock = threading.Lock()
         for host in hosts:
@@ -86,7 +87,7 @@ class Witness:
         others = [at.name for at, other in self.list_running(role) if other is not container]
         if any(at is host and is_twin(c, container) for at, c in self.list_running(role)):
             self.broken.append(f"started {role} twice on {host.name}")
-        elif known and role not in self.waived:
+        elif known and role not in self.waived and not self._rejoins_other_service(host, container, found):
             sources = [host.name] if host.name in self.rows[role] else [n for n in known if n not in others]
             source = next((name for name in sources if self.rows[role][name] <= found), None)
             if not source:
@@ -94,6 +95,16 @@ class Witness:
             elif source != host.name:
                 self.twins[role] = {source, host.name}
         self.rows[role][host.name] = found
+
+    def _rejoins_other_service(self, host, container, found):
+        """Say whether a service returns with its own last row, beside the service that took its role.
+
+        After `--start-empty`, the two are separate databases, and a release may hold both.
+        """
+        role = ROLES[container.service]
+        replaced = {at.name for at, other in self.list_running(role) if other.service != container.service}
+        is_other_whole = bool(replaced) and replaced <= self.rows[role].keys()
+        return is_other_whole and self._last_rows.get((container.service, host.name)) in found
 
     def _examine_database(self, host, container):
         source, version = container.mounts[0]["Source"], get_version(container)
@@ -116,6 +127,7 @@ class Witness:
         role = ROLES[container.service]
         row = self.put_file(host, container.mounts[0]["Source"], "row")
         self.log.append(f"{container.service} writes {row} on {host.name}")
+        self._last_rows[container.service, host.name] = row
         if host.name in self.rows[role]:
             self.rows[role][host.name].add(row)
             if host.name in self.twins.get(role, ()):
