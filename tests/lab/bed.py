@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import base64
 import json
-import os
 import re
 import shutil
 import signal
@@ -39,7 +38,7 @@ from tests.lab.host_state import (
 from tests.lab.outcome import (
     CommandOutcome,
 )
-from tests.lab.preloaded import Preloaded
+from tests.lab.preloaded import Preloaded, select_variables
 
 from overweave.backends.cluster_store.facts.credentials import OPERATOR_TOKEN_FILE
 from overweave.core.errors import DeadlineExceeded
@@ -135,8 +134,7 @@ class Bed:
         With special options, such as a ``before`` prefix, it runs in a new interpreter and not a preloaded
         one.
         """
-        variables = {key: os.environ[key] for key in ("PATH", "LANG", "TERM") if key in os.environ}
-        variables |= {"HOME": str(self.home), **(environment or {})}
+        variables = {**select_variables(), "HOME": str(self.home), **(environment or {})}
         if inventory is not None:
             variables["OVERWEAVE_INVENTORY"] = str(inventory)
         streams = dict.fromkeys(("stdout", "stderr"), subprocess.PIPE) | {"stdin": subprocess.DEVNULL}

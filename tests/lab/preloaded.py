@@ -30,6 +30,12 @@ MAX_REQUEST_BYTES = 1 << 16
 """Bytes of the longest request: arguments, folder and environment."""
 
 
+def select_variables():
+    """Return the variables that a command inherits. With PYTHONPATH, it runs the source that the test has
+    imported, such as a mutated copy."""
+    return {key: os.environ[key] for key in ("PATH", "LANG", "TERM", "PYTHONPATH") if key in os.environ}
+
+
 class Preloaded(subprocess.Popen):
     """A `subprocess.Popen` whose process is forked by the preloading server.
 
@@ -70,14 +76,13 @@ class Preloaded(subprocess.Popen):
 def _ensure_fork_server():
     """Start the server once, and return its request socket. The server ends with this process."""
     client_end, server_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    variables = {key: os.environ[key] for key in ("PATH", "LANG", "TERM") if key in os.environ}
     with server_end:
         server = subprocess.Popen(
             (sys.executable, __file__, str(server_end.fileno())),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             pass_fds=(server_end.fileno(),),
-            env=variables,
+            env=select_variables(),
         )
 
     def end():
