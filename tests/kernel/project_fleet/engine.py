@@ -86,6 +86,8 @@ class Engine:
                 key = self.find_image("/".join(name))
                 fields = {"Id": key, "RootFS": {"Layers": [key]}, "Config": {}, "Architecture": "amd64"}
                 return fields | {"RepoTags": self._list_tags(key)} if key else None
+            case ["networks"]:
+                return []
             case ["info"]:
                 return {"DockerRootDir": DOCKER_ROOT}
         raise NotImplementedError(path)
