@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 from overweave.agent.model.records import RESERVED_ADDRESSES
 from overweave.core.frozen import frozen
+from overweave.core.grouping import group_by_key
 from overweave.core.ip import parse_ipv4_subnets
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
 
@@ -28,26 +28,27 @@ class AddressUse:
 def count_address_use(facts: FleetFacts) -> list[AddressUse]:
     """Return how many IP addresses are in use in each pool of the multi-host networks, the fullest pool
     first."""
-    used = Counter(
-        attachment.network
+    addresses = group_by_key(
+        (attachment.network, attachment.address)
         for engine in facts.engines.values()
         for attachment in engine.attachments
         if attachment.address
     )
     pools = {
-        network.id: AddressUse(
-            network.name,
-            host if network.scope == "local" else "",
-            used[network.id],
-            sum(
-                subnet.num_addresses - RESERVED_ADDRESSES
-                for subnet in parse_ipv4_subnets(
-                    [pool.range or pool.subnet for pool in network.pools] or network.subnets
-                )
-            ),
-        )
+        network.id: _count_pool_use(network, host, addresses.get(network.id, []))
         for host, engine in facts.engines.items()
         for network in engine.networks
         if network.spans_hosts and not network.is_ingress
     }
     return sorted((pool for pool in pools.values() if pool.size > 0), key=lambda pool: -pool.used / pool.size)
+
+
+def _count_pool_use(network: NetworkFact, host: str, addresses: list[str]) -> AddressUse:
+    """Count the addresses that Docker assigns from. Fixed ones outside its range take nothing from it."""
+    ranges = parse_ipv4_subnets([pool.range or pool.subnet for pool in network.pools] or network.subnets)
+    return AddressUse(
+        network.name,
+        host if network.scope == "local" else "",
+        sum(any(address.subnet_of(part) for part in ranges) for address in parse_ipv4_subnets(addresses)),
+        sum(part.num_addresses - RESERVED_ADDRESSES for part in ranges),
+    )

@@ -7,7 +7,7 @@ import contextlib
 import os
 import re
 import time
-from ipaddress import ip_network
+from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.linux.listeners import list_tcp_listeners
@@ -150,13 +150,12 @@ class HostSurveyor:
         for network_id, network in networks.items():
             pools = (network.get("IPAM") or {}).get("Config") or ()
             subnets = (pool.get("IPRange") or pool.get("Subnet", ":") for pool in pools)
-            size = sum(
-                ip_network(subnet, False).num_addresses - RESERVED_ADDRESSES
-                for subnet in subnets
-                if ":" not in subnet
-            )
+            ranges = [ip_network(subnet, False) for subnet in subnets if ":" not in subnet]
+            size = sum(part.num_addresses - RESERVED_ADDRESSES for part in ranges)
             if 0 < size <= MAX_COUNTED_POOL:
-                used = self._get_cached(f"/networks/{network_id}?verbose=true", _count_used_addresses)
+                addresses = self._get_cached(f"/networks/{network_id}?verbose=true", _list_used_addresses)
+                # A fixed address outside the range takes nothing from it.
+                used = sum(ip_address(address) in part for address in addresses for part in ranges)
                 yield PoolUse(network["Name"], used, size)
 
 
@@ -176,12 +175,12 @@ def _find_start_error(container: Any) -> str:
     return str(container["State"]["Error"]) if restarts else ""
 
 
-def _count_used_addresses(network: Any) -> int:
-    """Count the distinct addresses of containers, Swarm tasks and services in a network's inspect data."""
+def _list_used_addresses(network: Any) -> list[str]:
+    """List the distinct addresses of containers, Swarm tasks and services in a network's inspect data."""
     services = (network.get("Services") or {}).values()
     addresses = {
         container["IPv4Address"].partition("/")[0] for container in (network.get("Containers") or {}).values()
     }
     addresses.update(task["EndpointIP"] for service in services for task in service["Tasks"] or ())
     addresses.update(service["VIP"] for service in services)
-    return sum(map(is_ip, addresses))
+    return list(filter(is_ip, addresses))

@@ -157,7 +157,8 @@ class NetworkReader:
         )
         reserved = self._require_mapping(pool.get("aux_addresses"))
         addresses = {key: self._parse(IPv4Address, text, "an IPv4 address") for key, text in reserved.items()}
-        return Subnet(subnet, gateway, dict.fromkeys(self._hosts, part), addresses)
+        ranges = dict.fromkeys(self._hosts, part) if pool.get("ip_range") else {}
+        return Subnet(subnet, gateway, ranges, addresses)
 
     def _read_flag(self, value: Any) -> bool:
         return value is not None and self._parse(lambda text: FLAGS[text.lower()], value, "true or false")

@@ -150,6 +150,15 @@ def find_free_overlay_subnet(
     return _find_free_subnet(facts, (ENGINES_POOL,), (length,), distances=CLEARANCE_PREFIXES[1:], avoid=avoid)
 
 
+def find_free_pool_subnet(
+    facts: FleetFacts, pools: Iterable[IPv4Network], length: int, avoid: Iterable[IPv4Network] = ()
+) -> IPv4Network | None:
+    """Return a subnet with this prefix length in a swarm's address pools, outside of ``avoid``, or None if
+    they have no room. It is the highest, since the swarm itself begins with the lowest."""
+    spans = AddressSpans([*avoid, *_list_network_subnets(facts)])
+    return next(filter(None, (spans.find_highest_free(pool, length) for pool in pools)), None)
+
+
 def _find_free_subnet(
     facts: FleetFacts,
     blocks: Sequence[IPv4Network],
