@@ -239,6 +239,46 @@ def test_replicas_behind_traefik_are_updated_without_a_lost_request(tmp_path):
                 bed.fab("up", "--yes", *place, environment={"V": version}).ok()
 
 
+RELABELLED = """\
+services:
+  web:
+    image: traefik/whoami
+    command: httpd -f -h /etc -p PORT
+    entrypoint: [sh, -c, 'echo shop > /etc/index.html; exec "$$@"', sh]
+    stop_signal: KILL
+    volumes: ["/etc/hostname:/host:ro"]
+    healthcheck: {test: "! grep -q SICK /host && wget -qO- 127.0.0.1:PORT", interval: 1s}
+    labels:
+      traefik.enable: "true"
+      traefik.http.routers.shop.rule: Host(`shop.example.com`) || Host(`vPORT.example.com`)
+      traefik.http.routers.shop.middlewares: mark
+      traefik.http.middlewares.mark.headers.customresponseheaders.port: "PORT"
+      traefik.http.services.shop.loadbalancer.server.port: "PORT"
+    networks: [proxy]
+networks:
+  proxy: {external: true}
+"""
+
+
+def test_release_that_changes_labels_on_two_hosts_loses_no_request(tmp_path):
+    with run_page(tmp_path) as bed:
+
+        def release(port, sick_host="none"):
+            text = RELABELLED.replace("PORT", str(port)).replace("SICK", sick_host)
+            (tmp_path / "shop/compose.yaml").write_text(text)
+            return bed.fab("up", "--yes", "--project=shop", "--place=web=host2,host3")
+
+        release(81).ok()
+        await_status(bed, "v81", 200)
+        with expect_no_lost_request(bed):
+            release(82).ok()
+            await_status(bed, "v82", 200)
+            assert "shop is back at release" in release(83, sick_host="host3").said
+            bed.fab("rollback", "--yes", "--project=shop").ok()
+            await_status(bed, "v81", 200)
+        assert [int(bed.do("host1", ask(name))) for name in ("v82", "v83")] == [404, 404]
+
+
 METRICS = (
     SERVER
     + """\

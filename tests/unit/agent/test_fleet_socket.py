@@ -5,15 +5,15 @@ import socket
 from urllib.parse import quote
 
 import pytest
-from tests.fuzz.targets import CALLER, FLEET_NETWORK, SOCKET_VIEW, make_shared
+from tests.fuzz.targets import CALLER, FLEET_NETWORK, SOCKET_VIEW, make_shared, make_socket_view
 
-from overweave.agent.fleet_socket.api import answer_request
+from overweave.agent.fleet_socket.api import answer_request, render_event
 from overweave.agent.fleet_socket.exchange import ContainerExchange, Subscriber
 from overweave.agent.fleet_socket.link import Link
 from overweave.agent.fleet_socket.main import SocketServer
 from overweave.agent.fleet_socket.request_parser import Refusal, parse_request
 from overweave.agent.model.records import ProbeSettings
-from overweave.agent.model.shared_containers import API_SOCKET, SET
+from overweave.agent.model.shared_containers import API_SOCKET, DROP, SET
 from overweave.overlay.doctor.proxies import find_proxy_problems
 from overweave.remote.facts.docker.engine import Container
 
@@ -117,4 +117,103 @@ def test_blind_proxy_and_conflicting_routers_are_reported(image, mounted, rule, 
         for host, text in (("1", "a"), ("2", rule))
     ]
     proxy = Container("proxy", image, True, {}, ("proxy",), socket=mounted)
+    assert [finding.check for finding in find_proxy_problems([("1", proxy), *sites])] == checks
+
+
+RULE = "traefik.http.routers.web.rule"
+
+
+def make_replica(name, labels, folder="/srv/overweave/shop", **fields):
+    compose = {"project": "shop", "service": "web", "project.working_dir": folder, "config-hash": name}
+    of_compose = {f"com.docker.compose.{key}": value for key, value in compose.items()}
+    return make_shared(name, FLEET_NETWORK)._replace(labels=of_compose | labels, **fields)
+
+
+class Proxy:
+    """Follows a view by its events, which must agree with its list."""
+
+    def __init__(self):
+        self.view, self.names = make_socket_view(), set()
+
+    def tell(self, host, *message):
+        """Return the replicas that are shown after a monitor's message."""
+        self.view.changes.clear()
+        with self.view.lock:
+            self.view.apply_message(host, *message)
+        for change in self.view.changes:
+            event = render_event(self.view, CALLER, change, {})
+            apply = self.names.remove if event["Action"] == "die" else self.names.add
+            apply(event["Actor"]["Attributes"]["name"])
+        assert {c.name[1:] for c in self.view.list_containers(CALLER)} == {"proxy", *self.names}
+        return " ".join(sorted(self.names))
+
+    def replace(self, host, old, new):
+        """Return what is shown after a start-first replacement. There is a server all the time."""
+        for message in (
+            (SET, new._replace(is_stopping=True)),
+            (SET, old._replace(is_stopping=True)),
+            (SET, new),
+        ):
+            assert self.tell(host, *message)
+        return self.tell(host, DROP, old.id)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ({RULE: "a"}, {RULE: "b"}),
+        ({"traefik.http.services.web.loadbalancer.server.port": "80"}, {}),
+        ({}, {"traefik.http.middlewares.short.stripprefix.prefixes": "/a"}),
+        ({"caddy": "a.example.com"}, {"caddy": "b.example.com"}),
+    ],
+)
+def test_update_and_rollback_show_one_set_of_labels_and_at_least_half_of_the_replicas(before, after):
+    proxy, hosts = Proxy(), ("", "b", "c")
+    old, new, back = (
+        [make_replica(f"{name}{n}", labels) for n in range(3)]
+        for name, labels in (("old", before), ("new", after), ("back", before))
+    )
+    for host, replica in zip(hosts, old, strict=True):
+        proxy.tell(host, SET, replica)
+    assert list(map(proxy.replace, hosts, old, new)) == ["old1 old2", "new0 new1", "new0 new1 new2"]
+    assert list(map(proxy.replace, hosts, new, back)) == ["new1 new2", "back0 back1", "back0 back1 back2"]
+
+
+def test_labels_of_a_half_done_release_show_only_when_no_other_replica_serves():
+    proxy, new = Proxy(), make_replica("new", {RULE: "b"})
+    first, second = (make_replica(name, {RULE: "a"}, "/home/shop") for name in ("first", "second"))
+    proxy.tell("", SET, first), proxy.tell("b", SET, second)
+    assert proxy.replace("", first, new) == "second"
+    assert proxy.tell("b", SET, make_replica("sick", {RULE: "b"}, health="starting")) == "second"
+    assert proxy.tell("b", SET, second._replace(health="unhealthy")) == "new sick"
+    # A proxy that has just listed it must still be able to inspect it.
+    assert proxy.view.find_container(CALLER, second.id).labels[RULE] == "a"
+    assert proxy.tell("", DROP, new.id) == "sick"
+    assert proxy.tell("b", SET, second) == "second"
+
+
+@pytest.mark.parametrize(
+    ("labels", "folder"),
+    [
+        ({"org.opencontainers.image.revision": "2"}, "/srv/overweave/shop"),
+        ({RULE: "b", "com.docker.compose.service": "admin"}, "/srv/overweave/shop"),
+        ({RULE: "b", "com.docker.compose.oneoff": "True"}, "/srv/overweave/shop"),
+        ({RULE: "b"}, "/home/shop"),
+    ],
+)
+def test_other_differences_hide_no_container(labels, folder):
+    proxy = Proxy()
+    proxy.tell("", SET, make_replica("one", {}, folder))
+    assert proxy.tell("b", SET, make_replica("two", labels, folder)) == "one two"
+
+
+@pytest.mark.parametrize(
+    ("folder", "checks"), [("/srv/overweave/shop", []), ("/home/shop", ["proxy.router"])]
+)
+def test_rules_between_which_the_socket_chooses_are_no_conflict(folder, checks):
+    sites = [
+        (host, Container("web", "x", True, make_replica("web", {RULE: host}, folder).labels, ("proxy",)))
+        for host in "12"
+    ]
+    proxy = Container("proxy", "traefik", True, {}, ("proxy",), socket=API_SOCKET)
     assert [finding.check for finding in find_proxy_problems([("1", proxy), *sites])] == checks

@@ -15,8 +15,11 @@ from overweave.agent.model.shared_containers import (
     SET,
     WHOLE,
     SharedContainer,
+    identify_service,
     spans_hosts,
 )
+
+from .label_vote import LabelVote
 
 MAX_CHANGES = 4096
 
@@ -38,6 +41,9 @@ class FleetView:
         self.listed: dict[str, int] = {}
         """The ``serial`` at each caller's last list."""
         self._containers: dict[str, dict[str, SharedContainer]] = {"": {}}
+        self._offered: dict[str, dict[str, SharedContainer]] = {"": {}}
+        """The same without those that should get no requests: the stopping, and the outvoted."""
+        self._votes: dict[tuple[str, str], LabelVote] = {}
         self._peers: list[str] = []
         self._answered: dict[str, set[str] | None] = {}
         """The networks for which each host's list is complete; None for all."""
@@ -45,6 +51,7 @@ class FleetView:
     def apply_message(self, host: str, kind: str, *values: Any) -> None:
         """Apply a message of the monitor. Raises `ValueError` and `TypeError`."""
         own = self._containers.setdefault(host, {})
+        self._offered.setdefault(host, {})
         if kind == SET:
             container = SharedContainer.decode(*values)
             if container.id in own or sum(map(len, self._containers.values())) < MAX_CONTAINERS:
@@ -60,7 +67,7 @@ class FleetView:
             self.host, self._peers = values
             for former in self._containers.keys() - {"", *self._peers}:
                 self.apply_message(former, WHOLE, [], [])
-                del self._containers[former], self._answered[former]
+                del self._containers[former], self._offered[former], self._answered[former]
         self.lock.notify_all()
 
     def _replace(self, host: str, key: str, new: SharedContainer | None) -> None:
@@ -69,6 +76,33 @@ class FleetView:
             self._containers[host][key] = new
         else:
             self.listed.pop(key, None)
+        if old == new:
+            return
+        for other in self._update_votes((host, key), old, new) - {(host, key)}:
+            self._update_offer(*other)
+        self._update_offer(host, key)
+
+    def _update_votes(
+        self, key: tuple[str, str], old: SharedContainer | None, new: SharedContainer | None
+    ) -> set[tuple[str, str]]:
+        """Return the replicas for which a vote now has another result."""
+        before, after = (container and identify_service(container.labels) for container in (old, new))
+        changed = set()
+        if before and before != after:
+            changed |= self._votes[before].replace_replica(key, None)
+            if not self._votes[before].replicas:
+                del self._votes[before]
+        if after:
+            changed |= self._votes.setdefault(after, LabelVote()).replace_replica(key, new)
+        return changed
+
+    def _update_offer(self, host: str, key: str) -> None:
+        old, new = self._offered[host].pop(key, None), self._containers[host].get(key)
+        service = new and identify_service(new.labels)
+        if new and not new.is_stopping and not (service and (host, key) in self._votes[service].outvoted):
+            self._offered[host][key] = new
+        else:
+            new = None
         if old != new:
             self.serial += 1
             self.changes.append(Change(self.serial, time.time_ns(), host, old, new))
@@ -92,15 +126,16 @@ class FleetView:
         self, caller: SharedContainer, host: str, container: SharedContainer | None
     ) -> SharedContainer | None:
         """Return a container as the caller sees it, or None."""
-        seen = self._limit(caller, host, container) if container and not container.is_stopping else None
+        seen = self._limit(caller, host, container) if container else None
         return seen and seen._replace(labels={**seen.labels, HOST_LABEL: host or self.host})
 
     def list_containers(self, caller: SharedContainer) -> list[SharedContainer]:
-        shown = (self.show(caller, host, c) for host, own in self._containers.items() for c in own.values())
+        shown = (self.show(caller, host, c) for host, own in self._offered.items() for c in own.values())
         return list(filter(None, shown))
 
     def find_container(self, caller: SharedContainer, word: str) -> SharedContainer | None:
         """Look a container up by its ID, its name, or the start of its ID. This host's come first."""
+        # A proxy inspects each ID of its list, and would have no server if they were withdrawn in between.
         for host, own in self._containers.items():
             if found := self.show(caller, host, own.get(word)):
                 return found

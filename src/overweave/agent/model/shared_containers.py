@@ -7,15 +7,17 @@ import re
 import zlib
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .placement import ROOT
 from .records import ROUTED_LABEL
 
 if TYPE_CHECKING:
-    from collections.abc import Container
+    from collections.abc import Container, Mapping
 
 API_SOCKET, FEED_SOCKET = "/run/overweave-socket/docker.sock", "/run/overweave-socket-feed/feed.sock"
 PROGRAM = "/var/lib/overweave/monitor/socket.sh"
 """The server. A monitor publishes containers only on a host that has it."""
 HOST_LABEL = "io.overweave.host"
+COMPOSE_PREFIX = "com.docker.compose."
 MAX_CONTAINER_BYTES, MAX_CONTAINERS = 64 << 10, 10_000
 SET, DROP, WHOLE, HOSTS, BEAT, REPORT = "set", "drop", "whole", "hosts", "beat", "report"
 """The messages about a host: a container; the ID of one that is gone; the networks that were asked for and
@@ -84,6 +86,16 @@ class SharedContainer(NamedTuple):
             key: zlib.crc32(json.dumps(end, sort_keys=True).encode(), own)
             for key, end in self.endpoints.items()
         }
+
+
+def identify_service(labels: Mapping[str, str]) -> tuple[str, str] | None:
+    """Return the Compose project and service of a replica, and None for any other container."""
+    project, service, one_off = (labels.get(COMPOSE_PREFIX + key) for key in ("project", "service", "oneoff"))
+    return (project, service) if project and service and one_off != "True" else None
+
+
+def is_started_by_up(labels: Mapping[str, str]) -> bool:
+    return labels.get(f"{COMPOSE_PREFIX}project.working_dir", "").startswith(f"{ROOT}/")
 
 
 def identify_network(network: Any) -> str:

@@ -9,7 +9,7 @@ from shlex import quote
 
 from overweave.agent.model.policy import SERVICE_LABEL
 from overweave.agent.model.records import SWARM_TASK_LABEL
-from overweave.agent.model.shared_containers import API_SOCKET
+from overweave.agent.model.shared_containers import API_SOCKET, identify_service, is_started_by_up
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
@@ -103,13 +103,14 @@ def _warn_of_local_socket(host: str, proxy: Container, missed: list[str]) -> Fin
 
 def _find_router_conflicts(host: str, proxy: Container, seen: Sequence[Located]) -> Iterator[Finding]:
     claims = group_by_key(
-        (match[1], (rule, _describe(other)))
+        (match[1], (rule, other))
         for other in seen
         for key, rule in other[1].labels.items()
         if (match := ROUTER_RULE.fullmatch(key))
     )
     for router, rules in claims.items():
-        if len(owners := dict(rules)) > 1:
+        owners = {rule: _describe(other) for rule, other in rules}
+        if len(owners) > 1 and not _is_settled_by_socket(proxy, [other for _, (_, other) in rules]):
             yield (error if proxy.socket == API_SOCKET else warning)(
                 "proxy.router",
                 f"{abbreviate_names(sorted(owners.values()))} have different rules for "
@@ -118,3 +119,10 @@ def _find_router_conflicts(host: str, proxy: Container, seen: Sequence[Located])
                 fix="give each router a name of its own",
                 host=host,
             )
+
+
+def _is_settled_by_socket(proxy: Container, rivals: Sequence[Container]) -> bool:
+    """Return whether these are replicas of one service, of which the fleet socket shows only one kind."""
+    services = {identify_service(rival.labels) for rival in rivals}
+    is_one_service = len(services) == 1 and None not in services
+    return proxy.socket == API_SOCKET and is_one_service and any(is_started_by_up(c.labels) for c in rivals)
