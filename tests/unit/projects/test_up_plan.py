@@ -107,6 +107,7 @@ def test_update_begins_on_the_broken_host_and_waits_there(shop):
         "a: update api",
         "a: wait for api",
         "a: wait for backup",
+        "a: tell all clients the addresses of myshop",
     ]
     assert "hunter2" not in repr(plan)
 

@@ -32,6 +32,15 @@ def pack_attribute(kind: int, value: bytes) -> bytes:
     return struct.pack("=HH", 4 + len(value), kind) + value + bytes(-len(value) % 4)
 
 
+def list_attributes(data: bytes) -> Iterator[bytes]:
+    """Yield the values of a list, whose attributes all have the same type."""
+    offset = 0
+    while offset + 4 <= len(data):
+        (size,) = struct.unpack_from("=H", data, offset)
+        yield data[offset + 4 : offset + size]
+        offset += max(size + -size % 4, 4)
+
+
 def parse_attributes(data: bytes) -> dict[int, bytes]:
     by_type, offset = {}, 0
     while offset + 4 <= len(data):
@@ -61,6 +70,23 @@ def pack_nft_set_header(table: str, name: str) -> bytes:
     """Build the start of a message about the elements of an nftables set: family, table and set name."""
     names = pack_attribute(1, f"{table}\0".encode()) + pack_attribute(2, f"{name}\0".encode())
     return struct.pack("B3x", INET) + names
+
+
+def pack_nft_expression(name: str, data: bytes) -> bytes:
+    """Encode one nftables expression, such as "meta" or "cmp", as a netlink attribute."""
+    return pack_attribute(
+        1 | NESTED, pack_attribute(1, f"{name}\0".encode()) + pack_attribute(2 | NESTED, data)
+    )
+
+
+def pack_nft_numbers(*numbers: int) -> bytes:
+    """Encode 32-bit numbers as netlink attributes of the types 1, 2, 3 and so on."""
+    return b"".join(pack_attribute(kind, struct.pack("!i", number)) for kind, number in enumerate(numbers, 1))
+
+
+def pack_nft_value(kind: int, value: bytes) -> bytes:
+    """Encode an nftables constant as a nested netlink attribute of the type ``kind``."""
+    return pack_attribute(kind | NESTED, pack_attribute(1, value))
 
 
 def change_nftables(*changes: tuple[int, bytes, int]) -> None:

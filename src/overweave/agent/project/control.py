@@ -6,9 +6,11 @@ import json
 import os
 import tempfile
 
+from overweave.agent.addresses.pins import Pinner
 from overweave.agent.model.needs import JOB
 from overweave.agent.model.placement import STATE_FOLDER
 
+from .frames import Failure
 from .overrides import override_services
 from .project import HostProject, receive_input, run_program, send_output
 from .waiting import Expectation, await_container
@@ -19,7 +21,20 @@ TIES = ("depends_on", "links", "volumes_from", "network_mode", "pid", "ipc")
 
 def start_containers(project: HostProject, service: str, restarts: bool, seconds: float) -> None:
     """Start or restart a service's containers and no others, and wait for them."""
-    verb, ids = "restart" if restarts else "start", [entry["Id"] for entry in project.list_entries([service])]
+    ids = [entry["Id"] for entry in project.list_entries([service])]
+    try:
+        _run_verb(project, service, ids, restarts=restarts)
+    except Failure:
+        if not Pinner(project).unpin_refused(project.list_entries([service])):
+            raise
+        _run_verb(project, service, ids, restarts=False)
+    role = JOB if service in project.record["placement"]["jobs"] else ""
+    for container_id in ids:
+        await_container(project, container_id, service, Expectation(role), seconds)
+
+
+def _run_verb(project: HostProject, service: str, ids: list[str], *, restarts: bool) -> None:
+    verb = "restart" if restarts else "start"
     if service in json.loads(project.render_files()).get("services", ()):
         # Unlike Docker, Compose runs the service's hooks.
         with override_services(project, {service: [f"{key}: !reset null" for key in TIES]}) as variables:
@@ -32,9 +47,6 @@ def start_containers(project: HostProject, service: str, restarts: bool, seconds
             )
     else:
         run_program(f"Docker can't {verb} {service}", "docker", verb, *ids)
-    role = JOB if service in project.record["placement"]["jobs"] else ""
-    for container_id in ids:
-        await_container(project, container_id, service, Expectation(role), seconds)
 
 
 def send_container_files(project: HostProject, container: str, path: str, options: list[str]) -> None:

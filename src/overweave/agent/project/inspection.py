@@ -10,6 +10,8 @@ import json
 import os
 from typing import TYPE_CHECKING, Any, TypedDict
 
+from overweave.agent.addresses.requests import survey_addresses
+from overweave.agent.model.addresses import AddressSurvey
 from overweave.agent.model.data_keys import (
     PATH,
     parse_key,
@@ -74,6 +76,7 @@ class ProjectReport(NeedsReport):
     definitions: dict[str, Any]
     drain: Drain | None
     has_files: bool
+    addresses: AddressSurvey
 
 
 def read_history(project: HostProject) -> History:
@@ -123,6 +126,7 @@ def inspect_project(
     inputs: Mapping[str, Inputs],
     needs: Needs,
     renders: bool,
+    networks: Sequence[str],
 ) -> ProjectReport:
     """Return all that `up` needs to know of a project on this host.
 
@@ -132,6 +136,7 @@ def inspect_project(
     - ``expected``: the keys whose services the user places here.
     - ``inputs``: by service.
     - ``renders``: the run leaves some services as they are, and needs their present definitions.
+    - ``networks``: the names of those in the user's files.
     """
     record, entries = project.record, list_entries(project.engine, project.name)
     record["folder"] = record["folder"] or folder
@@ -193,6 +198,7 @@ def inspect_project(
         "definitions": json.loads(project.render_files()) if renders else {},
         "drain": read_drain(project),
         "has_files": bool(project.manifest),
+        "addresses": survey_addresses(project, networks),
         **_inspect_needs(project, **needs),
     }
 

@@ -10,6 +10,8 @@ import json
 import os
 from typing import Any
 
+from overweave.agent.addresses.requests import forget_addresses, survey_addresses, write_addresses
+
 from .console import attach_docker
 from .control import receive_container_files, send_container_files, start_containers
 from .copies import inspect_copies, list_copies, remove_copy
@@ -33,6 +35,9 @@ from .snapshots import read_snapshot, save_snapshot, send_saved_files
 from .waiting import await_services
 
 UNLOCKED: tuple[Any, ...] = (
+    survey_addresses,
+    write_addresses,
+    forget_addresses,
     attach_docker,
     run_service,
     list_one_offs,

@@ -10,19 +10,19 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypedDict
 
+from overweave.agent.addresses.pins import Pinner, ask_tool
 from overweave.agent.runtime.serving import hide_containers
 
 from .frames import NOTE, Failure, send_frame
 from .ports import is_listening
 from .project import HostProject, run_program
+from .starts import Starter
 from .state import get_label
 from .waiting import Expectation, await_container
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
-PROXY_SECONDS = 3
-"""Traefik applies changes every two seconds."""
 SPARE_SECONDS = 120
 ENDED = ("created", "exited", "dead")
 
@@ -75,10 +75,9 @@ def _list_ids(project: HostProject, service: str) -> list[str]:
 
 
 def replace_containers(
-    project: HostProject, rollouts: Sequence[Rollout], run_compose: Callable[..., None], seconds: float
+    project: HostProject, rollouts: Sequence[Rollout], starter: Starter, seconds: float
 ) -> list[str]:
-    """Update the services side by side, and return those that failed and may do so. ``run_compose`` runs
-    `docker compose up` for services, with further options. Raises `Failure`."""
+    """Update the services side by side, and return those that failed and may do so. Raises `Failure`."""
     for rollout in rollouts:
         entries = project.list_entries([rollout.service])
         _remove_containers(entry["Id"] for entry in entries if entry["State"] in ENDED)
@@ -86,8 +85,8 @@ def replace_containers(
     failed: list[str] = []
     while active := [rollout for rollout in rollouts if rollout.old and rollout.service not in failed]:
         try:
-            _create_successors(project, active, run_compose)
-            failed += _start_successors(project, active, run_compose, seconds)
+            _create_successors(project, active, starter)
+            failed += _start_successors(project, active, starter, seconds)
         except BaseException:
             _remove_others(project, [rollout.service for rollout in active])
             raise
@@ -95,18 +94,16 @@ def replace_containers(
         time.sleep(max((r.delay for r in active if r.old and r.service not in failed), default=0))
     whole = (rollout for rollout in rollouts if rollout.service not in failed)
     if scaled := [r.service for r in whole if len(_list_ids(project, r.service)) != r.replicas]:
-        run_compose(scaled, "--detach", "--no-recreate")
+        starter.renew_services(scaled, "--no-recreate")
     return failed
 
 
-def _create_successors(
-    project: HostProject, rollouts: Sequence[Rollout], run_compose: Callable[..., None]
-) -> None:
+def _create_successors(project: HostProject, rollouts: Sequence[Rollout], starter: Starter) -> None:
     """Create the next containers, and tell by them which of the old ones Compose would replace."""
     before = {rollout.service: _list_ids(project, rollout.service) for rollout in rollouts}
     _write_journal(project, before)
     counts = {r.service: len(before[r.service]) + len(r.old[: r.parallelism or None]) for r in rollouts}
-    run_compose(counts, "--no-start", "--no-recreate", *(f"--scale={name}={n}" for name, n in counts.items()))
+    starter.run_compose(counts, "--no-start", "--no-recreate", *_list_scale_options(counts))
     for rollout in rollouts:
         kinds = {
             entry["Id"]: (entry["ImageID"], get_label(entry, "config-hash"))
@@ -123,18 +120,30 @@ def _create_successors(
         rollout.leaving, rollout.old = rollout.old[:count], rollout.old[count:]
 
 
+def _list_scale_options(counts: Mapping[str, int]) -> list[str]:
+    return [f"--scale={name}={count}" for name, count in counts.items()]
+
+
+def _pin_successors(project: HostProject, rollouts: Sequence[Rollout], pinner: Pinner) -> None:
+    """Give the new containers their addresses, from which clients keep away until they are ready. One that
+    starts after its predecessor has stopped gets the same."""
+    entries = {entry["Id"]: entry for entry in project.list_entries([r.service for r in rollouts])}
+    heritage = pinner.list_pins(entries[key] for r in rollouts if not r.starts_first for key in r.leaving)
+    pinner.pin_containers([entries[key] for r in rollouts for key in r.new], heritage, must_publish=True)
+    pinner.require_tool()
+
+
 def _start_successors(
-    project: HostProject, rollouts: Sequence[Rollout], run_compose: Callable[..., None], seconds: float
+    project: HostProject, rollouts: Sequence[Rollout], starter: Starter, seconds: float
 ) -> list[str]:
     """Start the new containers, and wait for them. Return the services that failed and may do so."""
+    _pin_successors(project, rollouts, starter.pinner)
     _retire_containers(project, [rollout for rollout in rollouts if not rollout.starts_first])
     starting, failed = [rollout for rollout in rollouts if rollout.new], []
     hidden = [key for rollout in starting if rollout.starts_first for key in rollout.new]
     hide_containers(hidden, seconds * len(hidden) + SPARE_SECONDS)
     if counts := {rollout.service: len(_list_ids(project, rollout.service)) for rollout in starting}:
-        run_compose(
-            counts, "--detach", "--no-recreate", *(f"--scale={name}={n}" for name, n in counts.items())
-        )
+        starter.start_created(counts, *_list_scale_options(counts))
     for rollout in starting:
         # Without a health check, a server is ready when it listens as its predecessor does.
         must_listen = rollout.starts_first and any(is_listening(project, key) for key in rollout.leaving)
@@ -158,35 +167,22 @@ def _switch_over(project: HostProject, rollouts: Sequence[Rollout]) -> None:
         {r.service: [k for k in _list_ids(project, r.service) if k not in r.leaving] for r in rollouts},
     )
     leaving = [key for rollout in rollouts for key in rollout.leaving]
-    drain_containers(project, leaving, max((rollout.drain for rollout in rollouts), default=0))
+    drain_containers(leaving, max((rollout.drain for rollout in rollouts if rollout.leaving), default=0))
     _retire_containers(project, rollouts)
     _close_journal(project, [rollout.service for rollout in rollouts])
+    if leaving:
+        # For the clients that have started meanwhile.
+        ask_tool()
 
 
-def drain_containers(project: HostProject, ids: Sequence[str], seconds: float) -> None:
-    """Take containers out of their names and of the fleet socket, and let them finish their requests."""
-    hide_containers(ids, PROXY_SECONDS + seconds + SPARE_SECONDS)
-    if not ids or not seconds:
-        return
-    if endpoints := [found for key in ids for found in _list_overlay_endpoints(project, key)]:
-        time.sleep(PROXY_SECONDS)
-        # A swarm has no other way to drop a name. Open connections survive, since the address stays.
-        for container_id, network, options in endpoints:
-            run_program("", "docker", "network", "disconnect", network, container_id)
-            run_program("", "docker", "network", "connect", *options, network, container_id)
-    time.sleep(seconds)
-
-
-def _list_overlay_endpoints(project: HostProject, container_id: str) -> list[tuple[str, str, list[str]]]:
-    """Return each overlay on which a container has an alias, with the options that keep its address."""
-    container = project.engine.get(f"/containers/{container_id}/json")
-    endpoints = container["NetworkSettings"]["Networks"].values() if container else ()
-    return [
-        (container_id, endpoint["NetworkID"], [f"--ip={endpoint['IPAddress']}"])
-        for endpoint in endpoints
-        if endpoint["IPAddress"]
-        and (project.engine.get(f"/networks/{endpoint['NetworkID']}") or {}).get("Driver") == "overlay"
-    ]
+def drain_containers(ids: Sequence[str], seconds: float) -> None:
+    """Give new requests to other containers than these, and let them finish theirs. Raises `EOFError` if the
+    tool is gone: clients may then still call them, so they must not stop."""
+    hide_containers(ids, seconds + SPARE_SECONDS)
+    ask_tool()
+    if ids:
+        time.sleep(seconds)
+        ask_tool(leaving=ids)
 
 
 def _retire_containers(project: HostProject, rollouts: Sequence[Rollout]) -> None:
@@ -252,7 +248,7 @@ def settle_updates(project: HostProject, drain: float) -> None:
         others = (entry for entry in entries if entry["Id"] not in kept and not is_moot)
         leaving += (entry for entry in others if has_server or entry["State"] != "running")
     if running := [entry["Id"] for entry in leaving if entry["State"] == "running"]:
-        drain_containers(project, running, drain)
+        drain_containers(running, drain)
         run_program("the containers can't be stopped", "docker", "stop", *running)
     _remove_containers(entry["Id"] for entry in leaving)
     _close_journal(project, list(project.record["journal"]))

@@ -6,6 +6,7 @@ import contextlib
 import os
 from typing import TYPE_CHECKING
 
+from overweave.agent.addresses.requests import forget_addresses
 from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import (
     ARRIVED,
@@ -29,10 +30,11 @@ from .places import inspect_data, list_used_keys, locate_data, observe_data
 from .project import HostProject, create_root, run_program
 from .releases import remove_releases
 from .replacement import Rollout, RolloutOrder, drain_containers, replace_containers
+from .starts import Starter
 from .state import get_label
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
 VARIABLE_FILES = (".env", ".env.original", "compose.overweave.yaml")
 
@@ -67,9 +69,7 @@ def start_services(
             record["outdated"].append(name)
         elif must_restart:
             restarted.append(name)
-    if restarted:
-        rolling = {name: order for name, order in rolling.items() if name not in restarted}
-        stop_services(project, restarted)
+    rolling = {name: order for name, order in rolling.items() if name not in restarted}
     record["started"].update(services)
     record["deployed"] = deployed
     for key in data:
@@ -81,19 +81,15 @@ def start_services(
     outdated = {get_label(entry, "service") for entry in project.list_entries(services)} & {
         *record["outdated"]
     }
-
-    def run_compose(names: Iterable[str], *options: str) -> None:
-        if words := sorted(names):
-            command = ("docker", "compose", "up", "--no-build", "--pull=never", *["--no-deps"] * no_deps)
-            failure = f"Compose can't start {', '.join(words)}"
-            run_program(failure, *command, *options, "--", *words, folder=record["folder"])
-
+    starter = Starter(project, no_deps=no_deps)
     try:
-        run_compose(outdated - rolling.keys(), "--detach", "--force-recreate")
-        run_compose(services.keys() - outdated - rolling.keys(), "--detach")
+        starter.renew_services(outdated - rolling.keys(), "--force-recreate")
+        starter.restart_services({*restarted} - outdated)
+        starter.renew_services(services.keys() - outdated - rolling.keys() - {*restarted})
         record["outdated"] = sorted({*record["outdated"]} - (services.keys() - rolling.keys()))
         updates = [Rollout.begin(order, is_forced=name in outdated) for name, order in rolling.items()]
-        failed = replace_containers(project, updates, run_compose, seconds)
+        starter.pinner.require_tool()
+        failed = replace_containers(project, updates, starter, seconds)
         record["outdated"] = sorted({*record["outdated"]} - rolling.keys() | {*failed})
         record["started"].update({name: before[name] for name in failed if name in before})
     finally:
@@ -126,9 +122,7 @@ def remove_services(
     ``drain``, they first leave their names for so many seconds.
     """
     if drain:
-        drain_containers(
-            project, [e["Id"] for e in project.list_entries(services) if e["State"] == "running"], drain
-        )
+        drain_containers([e["Id"] for e in project.list_entries(services) if e["State"] == "running"], drain)
     if stop:
         stop_services(project, services)
     if drain:
@@ -167,6 +161,7 @@ def remove_secrets(project: HostProject) -> None:
 
 def _remove_files(project: HostProject) -> None:
     remove_releases(project)
+    forget_addresses(project)
     with contextlib.suppress(FileNotFoundError):
         os.unlink(f"{STATE_FOLDER}/{project.name}.digests")
     delete_unused_files(project, [], in_writable_mounts=True)

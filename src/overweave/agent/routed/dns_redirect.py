@@ -29,6 +29,9 @@ from overweave.agent.linux.netlink import (
     change_nftables,
     open_netlink_socket,
     pack_attribute,
+    pack_nft_expression,
+    pack_nft_numbers,
+    pack_nft_value,
     send_netlink_request,
 )
 from overweave.agent.model.routed_config import MARK
@@ -70,7 +73,7 @@ def install_redirect(udp_port: int, tcp_port: int) -> None:
     """Redirect this namespace's queries for Docker's resolver to the agent's ports, in one nftables
     transaction. Raises `OSError`."""
     table = FAMILY_HEADER + pack_attribute(1, TABLE)
-    hook = pack_attribute(4 | NESTED, _encode_numbers(PREROUTING, MANGLE_PRIORITY))
+    hook = pack_attribute(4 | NESTED, pack_nft_numbers(PREROUTING, MANGLE_PRIORITY))
     chain = table + pack_attribute(3, CHAIN) + hook + pack_attribute(7, b"filter\0")
     rules = table + pack_attribute(2, CHAIN)
     change_nftables(
@@ -109,41 +112,24 @@ def _encode_rule(protocol: int, port: int) -> bytes:
     match loads register 1, and compares it."""
     address = socket.inet_aton(RESOLVER[0])
     expressions = (
-        _encode_expression("payload", _encode_numbers(1, NETWORK_HEADER, DESTINATION_OFFSET, len(address))),
+        pack_nft_expression("payload", pack_nft_numbers(1, NETWORK_HEADER, DESTINATION_OFFSET, len(address))),
         _encode_comparison(EQUAL, address),
-        _encode_expression("meta", _encode_numbers(1, META_PROTOCOL)),
+        pack_nft_expression("meta", pack_nft_numbers(1, META_PROTOCOL)),
         _encode_comparison(EQUAL, bytes([protocol])),
-        _encode_expression("meta", _encode_numbers(1, META_MARK)),
+        pack_nft_expression("meta", pack_nft_numbers(1, META_MARK)),
         _encode_comparison(NOT_EQUAL, struct.pack("=I", MARK)),
-        _encode_expression("ct", _encode_numbers(1, CT_DIRECTION)),
+        pack_nft_expression("ct", pack_nft_numbers(1, CT_DIRECTION)),
         _encode_comparison(EQUAL, ORIGINAL),
-        _encode_expression("ct", _encode_numbers(1, CT_DESTINATION_PORT) + pack_attribute(3, ORIGINAL)),
+        pack_nft_expression("ct", pack_nft_numbers(1, CT_DESTINATION_PORT) + pack_attribute(3, ORIGINAL)),
         _encode_comparison(EQUAL, struct.pack("!H", RESOLVER[1])),
-        _encode_expression("immediate", _encode_numbers(1) + _encode_value(2, address)),
-        _encode_expression("immediate", _encode_numbers(2) + _encode_value(2, struct.pack("!H", port))),
+        pack_nft_expression("immediate", pack_nft_numbers(1) + pack_nft_value(2, address)),
+        pack_nft_expression("immediate", pack_nft_numbers(2) + pack_nft_value(2, struct.pack("!H", port))),
         # The family, and the registers that hold the address and the port.
-        _encode_expression("tproxy", _encode_numbers(socket.AF_INET, 1, 2)),
+        pack_nft_expression("tproxy", pack_nft_numbers(socket.AF_INET, 1, 2)),
     )
     return pack_attribute(4 | NESTED, b"".join(expressions))
 
 
-def _encode_expression(name: str, data: bytes) -> bytes:
-    """Encode one nftables expression, such as "meta" or "cmp", as a netlink attribute."""
-    return pack_attribute(
-        1 | NESTED, pack_attribute(1, f"{name}\0".encode()) + pack_attribute(2 | NESTED, data)
-    )
-
-
 def _encode_comparison(operator: int, value: bytes) -> bytes:
     """Encode the nftables expression that compares register 1 with ``value``."""
-    return _encode_expression("cmp", _encode_numbers(1, operator) + _encode_value(3, value))
-
-
-def _encode_numbers(*numbers: int) -> bytes:
-    """Encode 32-bit numbers as netlink attributes of the types 1, 2, 3 and so on."""
-    return b"".join(pack_attribute(kind, struct.pack("!i", number)) for kind, number in enumerate(numbers, 1))
-
-
-def _encode_value(kind: int, value: bytes) -> bytes:
-    """Encode an nftables constant as a nested netlink attribute of the type ``kind``."""
-    return pack_attribute(kind | NESTED, pack_attribute(1, value))
+    return pack_nft_expression("cmp", pack_nft_numbers(1, operator) + pack_nft_value(3, value))

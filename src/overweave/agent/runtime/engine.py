@@ -7,6 +7,7 @@ connection is kept open, and a new one is made only after systemd has said that 
 from __future__ import annotations
 
 import contextlib
+import json
 import socket
 from typing import TYPE_CHECKING, Any
 
@@ -43,15 +44,26 @@ class EngineClient:
             self._close()
             raise EngineError(f"the engine does not answer: {getattr(e, 'strerror', None) or e}") from e
 
+    def post(self, path: str, body: object) -> str:
+        """Send JSON to an API path. Return why the engine refuses it; "" if it does not. Raises
+        `EngineError`."""
+        try:
+            # On a connection of its own, because a change can't be repeated if the old one has ended.
+            with self._connect() as sock, sock.makefile("rwb") as stream:
+                status, answer = _send_request(stream, "POST", path, json.dumps(body).encode())
+            return "" if status.startswith("2") else str(load_json_text(answer).get("message") or status)
+        except (OSError, ValueError) as e:
+            raise EngineError(f"the engine does not answer: {getattr(e, 'strerror', None) or e}") from e
+
     def _get_with_reconnect(self, path: str) -> tuple[str, bytes]:
         if self._stream:
             # The engine may have restarted since the last request.
             with contextlib.suppress(ConnectionError):
-                return _http_get(self._stream, path)
+                return _send_request(self._stream, "GET", path)
             self._close()
         with self._connect() as sock:
             self._stream = sock.makefile("rwb")
-        return _http_get(self._stream, path)
+        return _send_request(self._stream, "GET", path)
 
     def stream(self, path: str) -> socket.socket:
         """Request an endless response, such as events, on a new connection, and return its socket. Raises
@@ -90,15 +102,16 @@ def _would_activate_engine() -> bool:
     return states[:1] == ["active"] and states[1:] not in (["active"], ["reloading"])
 
 
-def _http_get(stream: BufferedRWPair, path: str) -> tuple[str, bytes]:
-    """Send a GET request, and return the response's status and body. Raises `OSError` and `ValueError`."""
+def _send_request(stream: BufferedRWPair, method: str, path: str, body: bytes = b"") -> tuple[str, bytes]:
+    """Send a request, and return the response's status and body. Raises `OSError` and `ValueError`."""
 
     def read_line() -> str:
         if not (read := stream.readline()).endswith(b"\n"):
             raise ConnectionError("it has closed the connection")
         return read.decode("latin-1").strip().lower()
 
-    stream.write(f"GET {path} HTTP/1.1\r\nHost: docker\r\n\r\n".encode())
+    content = f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n" if body else ""
+    stream.write(f"{method} {path} HTTP/1.1\r\nHost: docker\r\n{content}\r\n".encode() + body)
     stream.flush()
     status = read_line()[9:12]
     headers = dict(header.partition(": ")[::2] for header in iter(read_line, ""))

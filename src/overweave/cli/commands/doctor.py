@@ -30,6 +30,9 @@ from overweave.overlay.doctor.plan import find_rejoining_host, list_unfixable_er
 from overweave.overlay.doctor.repair import plan_next_repair
 from overweave.overlay.doctor.repair import repair as repair_faults
 from overweave.overlay.doctor.silent import add_silent_host_faults
+from overweave.overlay.session import Session
+from overweave.projects.check.placements import add_address_faults
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RejoinNetwork
 from overweave.remote.steps.containers import RestartSidecar
 
@@ -53,6 +56,7 @@ def doctor(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
     """
     with start_run(c, options, skip_unreachable=True) as run:
         checkup, live = run.gather(examine.examine)
+        checkup = add_address_faults(run.session, checkup)
         missing = run.session.not_asked or UnreachableHosts()
         faults = add_silent_host_faults(checkup.faults, missing, run.session.fleet.control_plane)
         checkup = replace(checkup, faults=faults)
@@ -83,9 +87,9 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
     Fix what doctor finds, and check again.
 
     Begins with what disturbs least: heals the gossip without a restart, fixes FDB and neighbour entries,
-    disconnects stale endpoints, removes leftover VXLAN interfaces, brings pruned networks back and proves
-    them. What stops containers for a moment comes last, and only after a yes; after a no, the earlier fixes
-    stay. Faults without a known cause are reported and left alone.
+    disconnects stale endpoints, removes leftover VXLAN interfaces, mends translations of addresses, brings
+    pruned networks back and proves them. What stops containers for a moment comes last, and only after a yes;
+    after a no, the earlier fixes stay. Faults without a known cause are reported and left alone.
 
     A host that does not answer may return with its containers. Its endpoints are removed only if you say that
     it won't, when asked or with --gone. Exit code 0 only if nothing is left; with --dry-run, only if
@@ -111,7 +115,7 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
                 describe_interruptions(plan), yes=options.yes, otherwise=UNCONFIRMED_MESSAGE
             ),
             lost,
-            add_network_remedies,
+            _complete_checkup,
         )
         result = prove_restored_networks(run.session, result)
         seconds = run.progress.seconds
@@ -135,11 +139,16 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
         exit_unless(result.after.healthy)
 
 
+def _complete_checkup(session: Session, facts: FleetFacts, checkup: Checkup) -> Checkup:
+    """Add the faults and the steps that only the layers above the doctor know."""
+    return add_address_faults(session, add_network_remedies(session, facts, checkup))
+
+
 def _show_repair_plan(run: TaskRun, gone_addresses: frozenset[str]) -> None:
     """Show the faults and planned repairs for a dry run, and fail if an error has no repair.
     ``gone_addresses`` are hosts declared lost for good."""
     checkup, live = examine.examine(run.session)
-    checkup = add_network_remedies(run.session, live.facts, checkup)
+    checkup = _complete_checkup(run.session, live.facts, checkup)
     plan = plan_next_repair(run.session, live, checkup, gone_addresses)
     unfixed = list_unfixable_errors(checkup, plan, gone_addresses)
     parts = [findings_text.render_checkup(checkup)]

@@ -190,11 +190,16 @@ def _render_strategies(project: ProjectPlan) -> Iterator[Text]:
     )
     for heading, names in groups.items():
         yield Text(to_safe_text(f"{heading}: {', '.join(names)}"))
+    remedies = group_by_key(
+        (found.remedy, name) for name, found in project.strategies.items() if found.remedy
+    )
+    for remedy, names in remedies.items():
+        yield Text(to_safe_text(f"to start {join_first_items(names, 5)} first: {remedy}"), style="dim")
 
 
 def _describe_downtime(project: ProjectPlan, name: str) -> str:
     if project.strategies[name].starts_first:
-        return "updated without downtime"
+        return "started first" if name in project.unfollowed else "updated without downtime"
     service = project.bundle.services[name]
     has_others = project.hosts[name][1:] or (
         service.replicas > 1 and not find_obstacle(project.bundle, project.states, name)

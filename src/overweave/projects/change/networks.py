@@ -22,6 +22,7 @@ from overweave.overlay.planning.fence import list_fenced_hosts
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.overlay.units.monitor import plan_monitor_program_update
+from overweave.projects.addresses.promises import find_small_networks
 from overweave.projects.planning.obstacles import (
     check_gateway_ports,
     find_missing_networks,
@@ -62,6 +63,7 @@ def preview_networks(session: Session, planned: ChangePlan) -> NetworkWork:
     else:
         _require_fitting_fleet(planned, gather_after_election(session))
         plan = _preview_completion(session, planned)
+    _warn_of_small_networks(session, planned, plan, set())
     return NetworkWork(Plan(plan.stages + _plan_shutting_out(session, planned).stages), findings=findings)
 
 
@@ -72,9 +74,11 @@ def prepare_networks(session: Session, planned: ChangePlan, confirm: Callable[[P
         return NetworkWork()
     facts = gather_after_election(session)
     shutting_out = _plan_shutting_out(session, planned)
+    warned: set[str] = set()
 
     def confirm_all(plan: Plan) -> None:
         _require_fitting_fleet(planned, session.found)
+        _warn_of_small_networks(session, planned, plan, warned)
         confirm(Plan(plan.stages + shutting_out.stages + planned.plan.stages))
 
     summaries = _list_summaries(planned)
@@ -99,6 +103,15 @@ def prepare_networks(session: Session, planned: ChangePlan, confirm: Callable[[P
     for host in planned.lost_hosts:
         remove_dead_host(session, host.name, host, confirm)
     return work._replace(plan=Plan(work.plan.stages + shutting_out.stages))
+
+
+def _warn_of_small_networks(session: Session, planned: ChangePlan, plan: Plan, warned: set[str]) -> None:
+    """Warn of the networks that a plan creates too small, except for those in ``warned``, and add them."""
+    for project in planned.projects:
+        for doubt in find_small_networks(project.name, project.demands, plan.steps):
+            if doubt.network not in warned:
+                warned.add(doubt.network)
+                session.progress("", f"warning: {doubt.note}")
 
 
 def _list_summaries(planned: ChangePlan) -> tuple[ComposeProject, ...]:

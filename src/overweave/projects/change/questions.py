@@ -7,7 +7,6 @@ import json
 import os
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
 
 from overweave.agent.model.placement import make_empty_record
 from overweave.agent.model.releases import collect_image_contents, make_release_tag
@@ -75,8 +74,9 @@ def inspect_hosts(session: Session, bundle: Bundle, engines: Sequence[str], inte
                     inputs={name: service.input_arguments for name, service in services.items()},
                     needs=describe_needs(bundle),
                     renders=bool(bundle.unselected),
+                    networks=sorted(bundle.summary.network_names.values()),
                 ) as asked:
-                    return HostState.decode(asked.await_answer(partial(_list_mounted_signatures, bundle)))
+                    return HostState.decode(asked.await_answer(lambda _: _list_mounted_signatures(bundle)))
         return HostState(make_empty_record() | {"folder": folder})
 
     return session.each(session.fleet.names, inspect_host).all()

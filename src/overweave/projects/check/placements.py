@@ -18,9 +18,10 @@ from overweave.agent.model.placement import (
 )
 from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN
 from overweave.core.command import query
-from overweave.core.findings import Finding, error, warning
+from overweave.core.findings import Finding, Severity, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
+from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import describe_control_plane
 from overweave.overlay.session import Session
@@ -39,11 +40,10 @@ def check_placements(
 ) -> list[Finding]:
     """Return the findings of these projects, or of all that `up` has started. The services of the
     ``ignored`` pairs of a project and a service need not run."""
-    if not names and not any(
-        session.each(session.hosts, lambda host: session.hosts[host].ask(HAS_RECORDS)[0].ok).all().values()
-    ):
+    if not names and not _has_projects(session):
         return []
     # Imported late: a fleet without projects does not wait for it.
+    from overweave.projects.addresses.findings import find_address_faults
     from overweave.projects.survey.facts import find_differing_replicas, find_placement, survey_fleet
 
     projects, errors = survey_fleet(session)
@@ -96,7 +96,23 @@ def check_placements(
                         "",
                     )
                 )
-    return findings
+    return [*findings, *(fault.finding for fault in find_address_faults(session, names))]
+
+
+def add_address_faults(session: Session, checkup: Checkup) -> Checkup:
+    """Return a checkup with the faults in the translations of all projects' addresses."""
+    if not _has_projects(session):
+        return checkup
+    from overweave.projects.addresses.findings import find_address_faults
+
+    faults = (*checkup.faults, *find_address_faults(session))
+    ranked = sorted(faults, key=lambda fault: fault.finding.severity is not Severity.ERROR)
+    return replace(checkup, faults=tuple(ranked))
+
+
+def _has_projects(session: Session) -> bool:
+    answers = session.each(session.hosts, lambda host: session.hosts[host].ask(HAS_RECORDS)[0].ok)
+    return any(answers.values.values())
 
 
 def confirm_outcomes(session: Session, project: ProjectPlan) -> Outcomes:

@@ -9,6 +9,8 @@ from overweave.agent.project.control import start_containers
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.overlay.session import Session
+from overweave.projects.addresses.decisions import AddressScope
+from overweave.projects.addresses.publish import publish_addresses
 from overweave.projects.releases.history import find_history
 from overweave.projects.steps.services import ServiceStep, StopServices
 from overweave.projects.survey.facts import States, find_placement
@@ -32,7 +34,10 @@ class StartContainers(ServiceStep):
 
     def run(self, context: StepContext) -> None:
         (service,) = self.services
+        # Docker gives another address to a container that is not pinned.
+        publish_addresses(context, self.project, AddressScope())
         self._call(context, start_containers, service, restarts=self.is_restart, seconds=self.seconds)
+        publish_addresses(context, self.project, AddressScope())
 
 
 def _list_in_order(states: States, named: Collection[str]) -> list[str]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from overweave.agent.project.one_offs import remove_one_offs
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
+from overweave.projects.addresses.steps import TranslateAddresses
 from overweave.projects.steps.records import RecordPlacement
 from overweave.projects.steps.services import RemoveProjectVolumes, RemoveServices, ServiceStep
 from overweave.projects.survey.facts import States, find_placement
@@ -78,6 +79,8 @@ def plan_down(
                 if own
             ),
         )
+    if recorded and (found or not all(record["placement"]["is_down"] for record in recorded.values())):
+        yield Stage("addresses", (TranslateAddresses(next(iter(recorded)), why, project),))
     if volumes:
         yield Stage(
             "volumes", tuple(RemoveProjectVolumes(host, "--volumes asks for it", project) for host in states)

@@ -13,6 +13,7 @@ from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.overlay.doctor.proxies import Located
+from overweave.projects.addresses.promises import Demand
 from overweave.projects.data.stages import plan_data_stages, plan_room_checks
 from overweave.projects.data.steps import RestoreBackup
 from overweave.projects.hosts.skipping import describe_abandonment, list_lost_hosts
@@ -24,6 +25,7 @@ from overweave.projects.steps.services import RemoveServices, SettleUpdates, Sto
 from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.steps import Plan, Stage, Step, abbreviate_names, make_plan
 
+from .addresses import AddressPlanner
 from .decisions import Decisions
 from .differences import describe_differences, find_broken_calls
 from .obstacles import ObstacleFinder
@@ -64,6 +66,8 @@ class ProjectPlan:
     - ``variables``, ``attachments``: the variables, and the files of secrets and configs, that change.
     - ``warnings``: why the application may not answer.
     - ``strategies``: that of each running service that is updated.
+    - ``unfollowed``: the services that some client may lose when their addresses change.
+    - ``demands``: the addresses that the services which start need.
     - ``lost_hosts``: those that a service with data has left while they were away.
     """
 
@@ -82,6 +86,8 @@ class ProjectPlan:
     warnings: Sequence[Finding]
     states: States = field(repr=False)
     strategies: Mapping[str, Strategy]
+    unfollowed: Collection[str]
+    demands: Sequence[Demand] = field(repr=False)
     started: Collection[str]
     changes_data: bool
     lost_hosts: Collection[str]
@@ -126,12 +132,18 @@ class _ProjectPlanner:
             for found in list_host_files(host, shipment, self.files[host].actions)
         ]
         updated = {name for name, host in starts if states[host].runs(name)}
+        doubts = self._addresses.list_doubts(demands := self._starter.list_demands(starts))
+        doubted = {doubt.network for doubt in doubts}
         return ProjectPlan(
             bundle=bundle,
             places=decided.places,
             preparation=make_plan(Stage("checks", tuple(self._plan_checks())), begin, *decided.images.stages),
             changes=make_plan(*self._plan_changes(placement, early, late), end),
-            notes=[*self._list_notes(placement), *(found.describe() for found in unusual)],
+            notes=[
+                *self._list_notes(placement),
+                *dict.fromkeys(doubt.note for doubt in doubts),
+                *(found.describe() for found in unusual),
+            ],
             containers=foresee_containers(bundle, decided.hosts),
             moving=data.moving,
             files=unusual,
@@ -144,6 +156,8 @@ class _ProjectPlanner:
             warnings=list(find_broken_calls(bundle, decided.hosts)),
             states=states,
             strategies={name: found for name, found in self._starter.strategies.items() if name in updated},
+            unfollowed={name for name in updated if doubted.intersection(bundle.services[name].networks)},
+            demands=demands,
             started={name for name, _ in starts},
             changes_data=bool(data.moves or data.renewals or data.replaced),
             lost_hosts=list_lost_hosts(placement),
@@ -177,7 +191,12 @@ class _ProjectPlanner:
             intent=decided.intent,
             deployed=self._deployed,
             old_compose=[host for host in decided.states if decided.around.has_old_compose(host)],
+            addresses=self._addresses.scope,
         )
+
+    @cached_property
+    def _addresses(self) -> AddressPlanner:
+        return AddressPlanner(self.decided)
 
     @cached_property
     def _affected(self) -> dict[str, set[str]]:
@@ -229,6 +248,7 @@ class _ProjectPlanner:
         decided, shipments, starting = self.decided, self.packer.shipments, self._starting_hosts
         bundle, states, data = decided.bundle, decided.states, decided.data
         yield from plan_records(bundle, states, placement, data, decided.images.tags, self._starter.started)
+        yield from self._addresses.plan_first_stage()
         yield from plan_data_stages(bundle, states, data, decided.stopping, self._exclude_services)
         yield Stage("removal", (*self._settle_updates(), *early, *self._clear_obstacles(early)))
         yield Stage("files", tuple(self._copy_control_files(h, shipments[h]) for h in self._rewritten))
@@ -236,6 +256,8 @@ class _ProjectPlanner:
         yield from self._starter.plan_stages(self._starts, self._copy_mounted_files)
         yield Stage("jobs", tuple(self._copy_job_files()))
         yield Stage("clean-up", (*late, *self._plan_cleanup()))
+        if self._starts or early or late or any(state.record["journal"] for state in states.values()):
+            yield from self._addresses.plan_last_stage()
         yield from plan_settlement(bundle, placement, data, starting, next(iter(starting or states)))
 
     def _list_notes(self, placement: Placement) -> Iterator[str]:
@@ -255,6 +277,7 @@ class _ProjectPlanner:
                 f"{', '.join(adopted)}. Keep the former folder: it is still mounted, but would start all "
                 "services"
             )
+        yield from self._addresses.describe_unpinned({name for name, _ in self._starts})
         yield from describe_abandonment(find_placement(states), placement, decided.intent.away)
 
     def _settle_updates(self) -> Iterator[Step]:

@@ -11,6 +11,8 @@ from overweave.agent.model.placement import Deployment, Started, is_replaced
 from overweave.agent.project.replacement import RolloutOrder
 from overweave.agent.project.waiting import Expectation
 from overweave.core.grouping import group_by_key
+from overweave.projects.addresses.decisions import AddressScope
+from overweave.projects.addresses.promises import Demand
 from overweave.projects.data.plan import DataPlan
 from overweave.projects.images.plan import ImagePlan
 from overweave.projects.reading.model import HEALTH_CONDITION, JOB_CONDITION, Bundle
@@ -42,6 +44,7 @@ class StartPlanner:
     intent: Intent
     deployed: Deployment
     old_compose: Collection[str]
+    addresses: AddressScope
 
     @cached_property
     def started(self) -> dict[str, dict[str, Started]]:
@@ -211,6 +214,7 @@ class StartPlanner:
             deployed=self.deployed,
             no_deps=bool(no_deps),
             seconds=self.intent.seconds,
+            addresses=self.addresses,
         )
 
     def _rolls(self, name: str, host: str) -> bool:
@@ -253,5 +257,27 @@ class StartPlanner:
         for host, names in group_by_key(pairs).items():
             expectations = {name: self._describe_expectation(name, starts) for name in names}
             yield AwaitServices(
-                host, "a failure stops the run", self.bundle.remote, expectations, self.intent.seconds
+                host,
+                "a failure stops the run",
+                self.bundle.remote,
+                expectations,
+                self.intent.seconds,
+                self.addresses if any(self._has_other_containers(name, host) for name in names) else None,
             )
+
+    def _has_other_containers(self, name: str, host: str) -> bool:
+        """Return whether a service may serve elsewhere while a container of it starts on a host."""
+        hosts = {*self.hosts[name], *(at for at, state in self.states.items() if state.runs(name))}
+        return hosts != {host} or self.bundle.services[name].replicas > 1
+
+    def list_demands(self, starts: Starts) -> list[Demand]:
+        """Return how many addresses the services that start need at once."""
+        demands: list[Demand] = []
+        for name in {name for name, _ in starts} - self._jobs:
+            service = self.bundle.services[name]
+            for host in self.hosts[name] if not service.has_fixed_address else ():
+                count = service.replicas
+                if (name, host) in starts and self._rolls(name, host) and self.strategies[name].starts_first:
+                    count += min(service.update.parallelism or count, count)
+                demands += (Demand(name, host, network, count) for network in service.networks)
+        return demands

@@ -23,13 +23,19 @@ VALUES = {
     "delay": f"|0|(?:{DURATION.pattern})+",
     "failure_action": "|rollback|pause|continue",
 }
+ORDER_LINE = f"`deploy: {{update_config: {{order: {START_FIRST}}}}}`"
+REMEDIES = {
+    "it has data": f"{ORDER_LINE}, if two containers may use the data at once; never for a database",
+    "it has no health check": f"a `healthcheck:`, or {ORDER_LINE}",
+}
 
 
 class Strategy(NamedTuple):
-    """``why`` is the reason for which a service stops first."""
+    """``why`` is the reason for which a service stops first, and ``remedy`` what would change that."""
 
     order: str
     why: str = ""
+    remedy: str = ""
 
     @property
     def starts_first(self) -> bool:
@@ -109,5 +115,6 @@ def choose_strategy(bundle: Bundle, states: States, name: str) -> Strategy:
         "it has no health check": not is_checked,
         "it listens on no port": not any(name in state.listening for state in states.values()),
     }
-    doubt = next((doubt for doubt, holds in doubts.items() if holds), "")
-    return Strategy(STOP_FIRST if doubt else START_FIRST, doubt)
+    if not (reasons := [doubt for doubt, holds in doubts.items() if holds]):
+        return Strategy(START_FIRST)
+    return Strategy(STOP_FIRST, reasons[0], REMEDIES[reasons[0]] if {*reasons} <= REMEDIES.keys() else "")

@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import field
 
+from overweave.agent.model.addresses import Question
 from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import Deployment, Started
 from overweave.agent.project.replacement import RolloutOrder, settle_updates
 from overweave.agent.project.services import remove_services, remove_volumes, start_services, stop_services
 from overweave.agent.project.waiting import Expectation, await_services
 from overweave.core.frozen import frozen
+from overweave.projects.addresses.decisions import AddressScope
+from overweave.projects.addresses.publish import publish_addresses
+from overweave.projects.addresses.steps import call_with_addresses
 from overweave.projects.data.copies import describe_data
 from overweave.projects.survey.facts import HostState, survey_host
 from overweave.remote.steps.base import abbreviate_names
@@ -54,6 +58,7 @@ class StartServices(ServiceStep):
     deployed: Deployment = field(repr=False)
     no_deps: bool
     seconds: float
+    addresses: AddressScope = field(repr=False)
 
     def __str__(self) -> str:
         return f"{'update' if self.running else 'start'} {', '.join(self.services)}"
@@ -73,8 +78,10 @@ class StartServices(ServiceStep):
             for name, (settings, content, variables) in self.digests.items()
         }
         with explain_failure(RETRY_HINT):
-            self._call(
+            call_with_addresses(
+                self,
                 context,
+                self.addresses,
                 start_services,
                 services=services,
                 inputs=self.inputs,
@@ -96,8 +103,11 @@ def list_container_ids(states: Mapping[str, HostState], places: Sequence[tuple[s
 
 @frozen
 class AwaitServices(ProjectStep):
+    """With ``addresses``, clients were kept from the new containers, and may call them afterwards."""
+
     expectations: Mapping[str, Expectation]
     seconds: float
+    addresses: AddressScope | None = field(default=None, repr=False)
 
     @property
     def services(self) -> list[str]:
@@ -109,6 +119,8 @@ class AwaitServices(ProjectStep):
     def run(self, context: StepContext) -> None:
         with explain_failure(RETRY_HINT):
             self._call(context, await_services, expectations=self.expectations, seconds=self.seconds)
+        if self.addresses:
+            publish_addresses(context, self.project, self.addresses, Question(claims=[], leaving=[]))
 
 
 @frozen
@@ -131,7 +143,7 @@ class SettleUpdates(ProjectStep):
         return f"remove the surplus containers of {', '.join(self.services)}"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, settle_updates, drain=self.drain)
+        call_with_addresses(self, context, AddressScope(seconds=self.drain), settle_updates, drain=self.drain)
 
 
 @frozen
@@ -157,8 +169,10 @@ class RemoveServices(ServiceStep):
         return f"remove {', '.join(self.services)}{kept}"
 
     def run(self, context: StepContext) -> None:
-        self._call(
+        call_with_addresses(
+            self,
             context,
+            AddressScope(seconds=self.drain),
             remove_services,
             services=self.services,
             stop=self.stop,

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
 from typing import Any, NamedTuple
 
+from overweave.agent.model.addresses import AddressSurvey, make_empty_survey
 from overweave.agent.model.needs import Holder, HostImage, Ports
 from overweave.agent.model.placement import (
     Drain,
@@ -85,6 +86,7 @@ class HostState:
     - ``definitions``: the host's files as Compose resolves them, if the run has unselected services.
     - ``named_images``: the name by which each service's containers got their image.
     - ``conflicts``: the service, source and target of each writable mount that an adoption would lose.
+    - ``addresses``: those on the project's networks.
     - ``has_new_facts``: ``record`` has more than the host has saved.
 
     The last five fields have what is in the way of any of the project's services.
@@ -103,6 +105,7 @@ class HostState:
     conflicts: Iterable[tuple[str, str, str]] = ()
     machine: str = ""
     has_files: bool = False
+    addresses: AddressSurvey = field(default_factory=make_empty_survey, repr=False)
     has_new_facts: bool = False
     port_holders: Sequence[tuple[Ports, Holder]] = ()
     name_holders: Mapping[str, Holder] = field(default_factory=dict)

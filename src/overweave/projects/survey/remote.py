@@ -163,11 +163,12 @@ class Request(Generic[Answer]):
     def receive_answer(self) -> Answer:
         return cast("Answer", self.expect(ANSWER))
 
-    def await_answer(self, supply: Callable[[], object]) -> Answer:
-        """Return the request's answer. If the host needs more for it, it gets the value of ``supply``."""
+    def await_answer(self, supply: Callable[[Any], object]) -> Answer:
+        """Return the request's answer. Whenever the host needs more for it, it gets what ``supply`` returns
+        for its question."""
         kind, data = self.receive()
-        if kind == NEED:
-            self.send_streams([[json.dumps(supply()).encode()]], "signatures")
+        while kind == NEED:
+            self.send_streams([[json.dumps(supply(data and self._decode(data))).encode()]], "the answer")
             kind, data = self.receive()
         self._is_answered = kind == ANSWER
         return cast("Answer", self._decode(data if self._is_answered else b""))
@@ -221,6 +222,9 @@ class Request(Generic[Answer]):
                 chunk = self._stream.recv(1 << 21)
             self._run.cancel.check()
             if not chunk:
+                # The host's other programs have ended with the same connection.
+                while self._idle:
+                    _end_program(self._idle.pop())
                 raise self._make_broken_error()
             self._buffer += chunk
 

@@ -27,6 +27,7 @@ class Phase(Enum):
     OTHER = "other repairs"
     RECONNECTIONS = "new addresses"
     SIDECARS = "sidecars"
+    TRANSLATIONS = "translations"
     ENGINES = "engines"
 
 

@@ -1,0 +1,202 @@
+"""Tells the tool which addresses this host's containers have and translate, and writes what it has decided.
+
+These requests take no lock: the tool sends them while another one waits for its answer on the same host.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from typing import TYPE_CHECKING, Any
+
+from overweave.agent.gossip.pinned_addresses import ANCHOR_LABEL, get_asked_address, list_endpoints, read_json
+from overweave.agent.linux.namespaces import enter_namespace
+from overweave.agent.linux.translations import read_translations, write_translations
+from overweave.agent.model.addresses import (
+    BOOK_SUFFIX,
+    HOLD_LABEL,
+    AddressSurvey,
+    Book,
+    Endpoint,
+    HostNetwork,
+    Pin,
+    Target,
+    Translation,
+    can_pin,
+    compose_tables,
+    locate_book,
+    parse_book,
+    read_network,
+)
+from overweave.agent.model.placement import STATE_FOLDER, locate_record
+from overweave.agent.project.frames import NOTE, send_frame
+from overweave.agent.project.project import HostProject, write_durably
+from overweave.agent.project.state import get_label, get_name, parse_time, read_records
+from overweave.agent.runtime.serving import Withdrawals
+
+from .holders import hold_addresses
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping, Sequence
+
+OWN_NETWORK_STACKS = ("runsc", "gvisor", "kata")
+"""Runtimes whose containers' packets don't pass the rules of their namespace."""
+
+
+def read_books() -> dict[str, Book]:
+    """Return this host's copy of each project's addresses."""
+    books = {}
+    for name in os.listdir(STATE_FOLDER) if os.path.isdir(STATE_FOLDER) else ():
+        if name.endswith(BOOK_SUFFIX):
+            with contextlib.suppress(FileNotFoundError), open(f"{STATE_FOLDER}/{name}", "rb") as file:
+                books[name[: -len(BOOK_SUFFIX)]] = parse_book(file.read())
+    return books
+
+
+def list_fleet_networks(project: HostProject) -> dict[str, Any]:
+    """Return the engine's entries for the networks that span hosts, by name."""
+    return {network["Name"]: network for network in project.engine.get("/networks") if can_pin(network)}
+
+
+class _Containers:
+    """This host's containers. Each is inspected at most once."""
+
+    def __init__(self, project: HostProject) -> None:
+        self._engine, self._withdrawals = project.engine, Withdrawals()
+        self._details: dict[str, Any] = {}
+        self.entries = project.engine.get("/containers/json?all=1")
+        self._withdrawals.refresh()
+
+    def inspect(self, container_id: str) -> Any:
+        if container_id not in self._details:
+            self._details[container_id] = self._engine.get(f"/containers/{container_id}/json")
+        return self._details[container_id]
+
+    @contextlib.contextmanager
+    def enter(self, container_id: str) -> Iterator[None]:
+        """Run the block in a container's network namespace. Raises `FileNotFoundError` if it has ended."""
+        details = self.inspect(container_id)
+        with enter_namespace(f"/proc/{details['State']['Pid'] if details else 0}/ns/net"):
+            yield
+
+    def describe_network(self, network: Any) -> HostNetwork:
+        described, name = read_network(network), network["Name"]
+        described["endpoints"] = [
+            self._describe_endpoint(entry, name, is_overlay=described["is_overlay"])
+            for entry in self.entries
+            if name in list_endpoints(entry)
+        ]
+        return described
+
+    def _describe_endpoint(self, entry: Any, network: str, *, is_overlay: bool) -> Endpoint:
+        endpoint, labels = list_endpoints(entry)[network], entry.get("Labels") or {}
+        asked, is_service = endpoint.get("IPAMConfig") or {}, get_label(entry, "oneoff") == "False"
+        # After a power loss, a stopped container still shows what it had.
+        assigned = endpoint if entry["State"] in ("running", "paused") else {}
+        is_own = ANCHOR_LABEL in labels or HOLD_LABEL in labels
+        details = self.inspect(entry["Id"]) if assigned and not is_own else None
+        is_asked = bool(asked.get("IPv4Address"))
+        if is_asked and is_overlay and details:
+            # The API shows an address that the swarm has chosen as if the container had asked for it.
+            saved = list_endpoints(read_json(f"{os.path.dirname(details['HostnamePath'])}/config.v2.json"))
+            is_asked = network not in saved or bool(get_asked_address(saved[network]))
+        return Endpoint(
+            container=entry["Id"],
+            name=get_name(entry),
+            project=get_label(entry, "project") if is_service else "",
+            service=get_label(entry, "service") if is_service else "",
+            address=assigned.get("IPAddress") or asked.get("IPv4Address") or "",
+            address6=assigned.get("GlobalIPv6Address") or asked.get("IPv6Address") or "",
+            is_asked=is_asked,
+            state=entry["State"],
+            is_ready=entry["State"] == "running"
+            and not entry["Status"].endswith(("(unhealthy)", "starting)")),
+            is_hidden=self._withdrawals.includes(entry["Id"], 0),
+            is_client=bool(details),
+            age=time.time() - parse_time(details["State"]["StartedAt"]) if details else 0,
+            holds_for=labels.get(HOLD_LABEL, ""),
+        )
+
+
+def survey_addresses(project: HostProject, networks: Collection[str] = ()) -> AddressSurvey:
+    """Return the addresses on these networks, and on the others that the project has. The project ""
+    stands for all that `up` has started."""
+    books, records = read_books(), {project.name: project.record} if project.name else read_records()[0]
+    known, containers = list_fleet_networks(project), _Containers(project)
+    names = {*networks, *(name for key in records for name in books.get(key, ()))}
+    for entry in (entry for entry in containers.entries if get_label(entry, "project") in records):
+        names.update(list_endpoints(entry))
+    described = {name: containers.describe_network(known[name]) for name in sorted(names & known.keys())}
+    survey = AddressSurvey(networks=described, books=books, records=records, tables={}, unprotected={})
+    for key in compose_tables(project.name, {}, described):
+        runtime = containers.inspect(key)["HostConfig"].get("Runtime") or ""
+        if any(word in runtime for word in OWN_NETWORK_STACKS):
+            survey["unprotected"][key] = f"its runtime is {runtime}"
+            continue
+        try:
+            with containers.enter(key):
+                survey["tables"][key] = read_translations()
+        except (FileNotFoundError, ProcessLookupError):
+            continue
+        except OSError as e:
+            survey["unprotected"][key] = f"its kernel has no nftables: {e.strerror}"
+    return survey
+
+
+def write_addresses(
+    project: HostProject,
+    book: Book,
+    networks: Collection[str],
+    translations: Mapping[str, Mapping[str, Translation]],
+    held: Mapping[str, Sequence[Pin]],
+    seconds: float,
+) -> None:
+    """Save a project's book, and give the clients on the networks its translations, of which some expire
+    after so many seconds. ``held`` has the addresses that this host keeps from Docker, by network."""
+    if book and os.path.exists(locate_record(project.name)):
+        if book != read_books().get(project.name):
+            write_durably(locate_book(project.name), book)
+    else:
+        _remove_book(project.name)
+    known, containers = list_fleet_networks(project), _Containers(project)
+    described = {name: containers.describe_network(known[name]) for name in networks if name in known}
+    for key, table in compose_tables(project.name, translations, described).items():
+        _write_table(containers, key, project.name, table, seconds)
+    hold_addresses(project, containers.entries, held)
+
+
+def _write_table(
+    containers: _Containers, container_id: str, project: str, table: Mapping[str, Target], seconds: float
+) -> None:
+    try:
+        with containers.enter(container_id):
+            write_translations(project, table, seconds)
+    except OSError as e:
+        if table and os.path.exists(
+            f"/proc/{containers.inspect(container_id)['State']['Pid'] or '-'}/ns/net"
+        ):
+            name = containers.inspect(container_id)["Name"].lstrip("/")
+            send_frame(
+                NOTE, f"warning: {name} can't translate addresses ({e.strerror}): it may need a restart"
+            )
+
+
+def forget_addresses(project: HostProject) -> None:
+    """Remove a project's translations, holders and book from this host; for the project "", those of all."""
+    containers = _Containers(project)
+    for entry in (entry for entry in containers.entries if entry["State"] in ("running", "paused")):
+        details = containers.inspect(entry["Id"])
+        if not details or details["HostConfig"]["NetworkMode"] == "host":
+            continue
+        with contextlib.suppress(OSError), containers.enter(entry["Id"]):
+            for name in [project.name] if project.name else read_translations():
+                write_translations(name, {}, 0)
+    hold_addresses(project, containers.entries, {})
+    for name in [project.name] if project.name else read_books():
+        _remove_book(name)
+
+
+def _remove_book(project: str) -> None:
+    with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+        os.unlink(locate_book(project))

@@ -1,0 +1,153 @@
+"""Sends a container's calls of some addresses to others, with one nftables table for each project:
+
+    table ip overweave-shop {
+      map targets { type ipv4_addr : ipv4_addr; flags timeout; }
+      chain calls { type nat hook output priority -110; dnat to ip daddr map @targets }
+    }
+
+IPv6 has a table of its own, because older kernels have no NAT in the family inet. The tables are written by
+netlink, since a swarm's hosts need not have `nft`. All functions act on the network namespace of the calling
+thread, and raise `OSError`.
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+from typing import TYPE_CHECKING
+
+from overweave.agent.model.addresses import Target
+
+from .conntrack import SEEN_REPLY, ConntrackEntry, delete_stale_connections, format_packed_address
+from .netlink import (
+    CREATE,
+    DUMP,
+    NESTED,
+    NETFILTER,
+    NFTABLES,
+    change_nftables,
+    list_attributes,
+    open_netlink_socket,
+    pack_attribute,
+    pack_nft_expression,
+    pack_nft_numbers,
+    pack_nft_value,
+    parse_attributes,
+    send_netlink_request,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+TABLE_PREFIX, CHAIN, MAP = "overweave-", b"calls\0", b"targets\0"
+ELEMENTS_PER_MESSAGE = 500
+"""An attribute holds at most 64 kB."""
+
+# From linux/netfilter/nf_tables.h. The numbers of attributes are explained where they are used.
+NEW_TABLE, GET_TABLE, DELETE_TABLE, NEW_CHAIN, NEW_RULE, DELETE_RULES = 0, 1, 2, 3, 6, 8
+NEW_SET, NEW_ELEMENTS, GET_ELEMENTS, DELETE_ELEMENTS = 9, 12, 13, 14
+OUTPUT, PRIORITY = 3, -110
+IS_MAP, HAS_TIMEOUTS, NETWORK_HEADER, DNAT = 0x8, 0x10, 1, 1
+LAYOUTS = {socket.AF_INET: (7, 16, 4), socket.AF_INET6: (8, 24, 16)}
+"""For each family: the type by which `nft` shows an address, and the destination's offset and length."""
+
+
+def read_translations() -> dict[str, dict[str, Target]]:
+    """Return the target of each translated address, by project."""
+    found: dict[str, dict[str, Target]] = {}
+    with open_netlink_socket(NETFILTER) as sock:
+        for message in [*send_netlink_request(sock, NFTABLES << 8 | GET_TABLE, bytes(4), DUMP)]:
+            name = parse_attributes(message[4:])[1].rstrip(b"\0").decode(errors="replace")
+            if name.startswith(TABLE_PREFIX) and message[0] in LAYOUTS:
+                project = name[len(TABLE_PREFIX) :]
+                found.setdefault(project, {}).update(_read_elements(sock, message[0], project))
+    return found
+
+
+def _read_elements(sock: socket.socket, family: int, project: str) -> Iterator[tuple[str, Target]]:
+    request = _pack_table(family, project) + pack_attribute(2, MAP)
+    try:
+        messages = [*send_netlink_request(sock, NFTABLES << 8 | GET_ELEMENTS, request, DUMP)]
+    except FileNotFoundError:
+        return
+    for message in messages:
+        # The list of elements. Each has a key, a value, and perhaps a timeout.
+        for element in map(parse_attributes, list_attributes(parse_attributes(message[4:]).get(3, b""))):
+            key, value = (format_packed_address(parse_attributes(element[kind])[1]) for kind in (1, 2))
+            yield key, Target(address=value, expires=4 in element)
+
+
+def write_translations(project: str, wanted: Mapping[str, Target], seconds: float) -> None:
+    """Give a project exactly these translations, in one transaction. Some expire after so many seconds.
+
+    Open TCP connections stay with their server. All others would keep a former target, too, so they end.
+    """
+    present = read_translations().get(project)
+    if present is None and not wanted:
+        return
+    changes: list[tuple[int, bytes, int]] = []
+    for family in LAYOUTS:
+        table = _pack_table(family, project)
+        own = {key: target for key, target in wanted.items() if _get_family(key) == family}
+        if own:
+            changes += _list_table_changes(family, table, own, seconds)
+        elif present == {} or any(_get_family(key) == family for key in present or ()):
+            changes += ((NEW_TABLE, table, CREATE), (DELETE_TABLE, table, 0))
+    change_nftables(*changes)
+    before, now = ({key: t["address"] for key, t in table.items()} for table in (present or {}, wanted))
+    changed = {key for key, _ in before.items() ^ now.items()}
+
+    def is_stale(connection: ConntrackEntry) -> bool:
+        called = connection.original.target
+        is_open = connection.original.protocol == socket.IPPROTO_TCP and connection.status & SEEN_REPLY
+        return called in changed and connection.reply.source != now.get(called, called) and not is_open
+
+    if changed:
+        delete_stale_connections(changed, is_stale)
+
+
+def _get_family(address: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+def _pack_table(family: int, project: str) -> bytes:
+    """Build the start of a message about a project's table, or about something in it."""
+    return struct.pack("B3x", family) + pack_attribute(1, f"{TABLE_PREFIX}{project}\0".encode())
+
+
+def _pack_number(kind: int, number: int) -> bytes:
+    return pack_attribute(kind, struct.pack("!I", number))
+
+
+def _list_table_changes(
+    family: socket.AddressFamily, table: bytes, wanted: Mapping[str, Target], seconds: float
+) -> Iterator[tuple[int, bytes, int]]:
+    """Yield the changes that create a table, or refill it. Its chain stays, since open connections need
+    it."""
+    kind, offset, length = LAYOUTS[family]
+    hook = pack_attribute(4 | NESTED, pack_nft_numbers(OUTPUT, PRIORITY))
+    rules, in_map = table + pack_attribute(2, CHAIN), table + pack_attribute(2, MAP)
+    # The flags, the type and length of keys and of values, and a number for this transaction.
+    settings = {3: IS_MAP | HAS_TIMEOUTS, 4: kind, 5: length, 6: kind, 7: length, 10: family}
+    expressions = (
+        pack_nft_expression("payload", pack_nft_numbers(1, NETWORK_HEADER, offset, length)),
+        # The map, and the registers of the key and of the value.
+        pack_nft_expression("lookup", pack_attribute(1, MAP) + _pack_number(2, 1) + _pack_number(3, 1)),
+        pack_nft_expression("nat", pack_nft_numbers(DNAT, family, 1)),
+    )
+    yield NEW_TABLE, table, CREATE
+    yield NEW_CHAIN, table + pack_attribute(3, CHAIN) + hook + pack_attribute(7, b"nat\0"), CREATE
+    yield NEW_SET, in_map + b"".join(_pack_number(*setting) for setting in settings.items()), CREATE
+    yield DELETE_RULES, rules, 0
+    yield NEW_RULE, rules + pack_attribute(4 | NESTED, b"".join(expressions)), CREATE
+    yield DELETE_ELEMENTS, in_map, 0
+    elements = [_pack_element(family, key, target, seconds) for key, target in wanted.items()]
+    for start in range(0, len(elements), ELEMENTS_PER_MESSAGE):
+        listed = pack_attribute(3 | NESTED, b"".join(elements[start : start + ELEMENTS_PER_MESSAGE]))
+        yield NEW_ELEMENTS, in_map + listed, CREATE
+
+
+def _pack_element(family: int, address: str, target: Target, seconds: float) -> bytes:
+    key, value = (socket.inet_pton(family, text) for text in (address, target["address"]))
+    timeout = pack_attribute(4, struct.pack("!Q", round(seconds * 1000))) if target["expires"] else b""
+    return pack_attribute(1 | NESTED, pack_nft_value(1, key) + pack_nft_value(2, value) + timeout)

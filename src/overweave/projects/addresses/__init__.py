@@ -1,0 +1,1 @@
+"""Keeps the addresses that clients remember leading to their services."""

@@ -1,0 +1,106 @@
+"""Compares the clients' translations with the projects' books, for `check`, `doctor` and `repair`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator
+from dataclasses import replace
+from shlex import quote
+
+from overweave.agent.addresses.requests import survey_addresses
+from overweave.core.findings import Finding, error, warning
+from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
+from overweave.core.wording import join_first_items
+from overweave.overlay.doctor.fault import Fault
+from overweave.overlay.session import Session
+from overweave.projects.survey.remote import RemoteProject
+
+from .decisions import AddressDecisions, AddressScope, Mistranslation
+from .fleet import FleetAddresses
+from .steps import TranslateAddresses
+from .translations import list_strangers
+
+REPAIR_HINT = "`overweave repair`"
+
+
+def find_address_faults(session: Session, projects: Collection[str] = ()) -> list[Fault]:
+    """Return the faults in the addresses of these projects, or of all. Hosts that don't answer are left
+    out."""
+    remote = RemoteProject(next(iter(projects)) if len(projects) == 1 else "")
+    surveys = session.each(session.fleet.names, lambda host: remote.call(session, host, survey_addresses))
+    fleet = FleetAddresses(surveys.values, time.time())
+    return [
+        fault
+        for project in fleet.list_projects()
+        if project in projects or not projects
+        for fault in judge_addresses(AddressDecisions(fleet, project, AddressScope()))
+    ]
+
+
+def judge_addresses(decided: AddressDecisions) -> Iterator[Fault]:
+    """Yield the faults of one project. Pure."""
+    project = RemoteProject(decided.project)
+
+    def add_remedy(finding: Finding) -> Fault:
+        return Fault(finding, (TranslateAddresses(finding.host, "clients go by them", project),))
+
+    by_client = group_by_key(
+        ((found.client.host, found.client.endpoint["name"]), found)
+        for found in decided.iter_mistranslations()
+    )
+    for (host, name), found in by_client.items():
+        problems = join_first_items([*map(_describe_mistranslation, found)], 3)
+        finding = error(
+            "addresses.translation",
+            to_safe_line(f"{name} {problems}, in project {decided.project}", 500),
+            matters="its calls of these addresses fail",
+            fix=REPAIR_HINT,
+            host=host,
+        )
+        yield add_remedy(replace(finding, containers=(name,)))
+    for host in (
+        host for host in decided.fleet.surveys if decided.held[host] and decided.has_other_holders(host)
+    ):
+        yield add_remedy(
+            warning(
+                "addresses.unheld",
+                to_safe_line(f"a former address of project {decided.project} has no holder"),
+                matters="clients could not reach a container that gets it",
+                fix=REPAIR_HINT,
+                host=host,
+            )
+        )
+    yield from map(Fault, _find_taken_addresses(decided))
+
+
+def _describe_mistranslation(found: Mistranslation) -> str:
+    if found.present:
+        return f"sends {found.address} to {found.present} by an outdated rule"
+    assert found.wanted, "a rule is either present or wanted"
+    return f"may remember {found.address}, which {found.wanted['service']} has left"
+
+
+def _find_taken_addresses(decided: AddressDecisions) -> Iterator[Finding]:
+    """Yield an error for each pin that a stranger has got, while clients may remember it."""
+    for network, leases in decided.leases.items():
+        for address, lease in leases.leases.items():
+            for host, stranger in list_strangers(leases, address):
+                clients = decided.fleet.iter_clients(network, lease["changed"])
+                if stranger["is_client"] and any(c.endpoint["name"] != stranger["name"] for c in clients):
+                    words = f"{quote(network)} {quote(stranger['name'])}"
+                    finding = error(
+                        "addresses.taken",
+                        to_safe_line(
+                            f"{stranger['name']} has {address}, an address of service {lease['service']} of "
+                            f"project {decided.project}"
+                        ),
+                        matters="a client that remembers it reaches the wrong container",
+                        fix=to_safe_line(
+                            f"`docker network disconnect {words}` there, then {REPAIR_HINT}, and "
+                            "connect it again",
+                            500,
+                        ),
+                        host=host,
+                    )
+                    yield replace(finding, containers=(stranger["name"],))

@@ -1,0 +1,179 @@
+"""Brings a project's leases on one network in line with its containers, and gives out addresses. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from ipaddress import IPv4Address, IPv4Network
+
+from overweave.agent.model.addresses import Claim, Lease, Pin
+from overweave.agent.model.placement import Placement
+from overweave.core.grouping import group_by_key
+
+from .fleet import Attached, FleetAddresses
+from .pools import derive_address6, is_in_pool, iter_free_addresses
+
+CLOCK_MARGIN_SECONDS = 60
+"""By so much the clocks of two users' machines may differ."""
+
+
+class Leases:
+    """``leases`` is what the book is to have. The ``leaving`` containers count as gone, but still occupy
+    their addresses. The user has given the ``fixed`` addresses to services."""
+
+    def __init__(
+        self,
+        fleet: FleetAddresses,
+        project: str,
+        placement: Placement,
+        network: str,
+        *,
+        leaving: Collection[str] = (),
+        fixed: Collection[str] = (),
+    ) -> None:
+        self.fleet, self.project, self.placement, self.network = fleet, project, placement, network
+        self._fixed, attached = fixed, fleet.list_attached(network)
+        self._recorded = fleet.books.get(project, {}).get(network, {})
+        self.occupants = group_by_key(
+            (found.endpoint["address"], found)
+            for found in attached
+            if found.endpoint["address"] and found.endpoint["holds_for"] != project
+        )
+        self.members = [
+            found
+            for found in attached
+            if self._is_member(found) and found.endpoint["container"] not in leaving
+        ]
+        """The containers whose addresses count as those of their services."""
+        self.leases = dict(self._follow_containers())
+
+    def _is_member(self, found: Attached) -> bool:
+        placement, service = self.placement, found.endpoint["service"]
+        return (
+            found.endpoint["project"] == self.project
+            and service not in placement["jobs"]
+            and found.host not in placement["abandoned"].get(service, ())
+        )
+
+    def _follow_containers(self) -> Iterator[tuple[str, Lease]]:
+        spans = {IPv4Network(network["span"]) for network in self.fleet.networks[self.network].values()}
+        # Of a predecessor and its heir, the running one counts.
+        ranked = sorted(self.members, key=lambda found: found.endpoint["is_client"])
+        owners = {found.endpoint["address"]: found for found in ranked if found.endpoint["address"]}
+        for address in sorted({*self._recorded, *owners} - {*self._fixed}):
+            lease = self._recorded.get(address)
+            if address in owners:
+                lease = self._describe_owner(owners[address], lease)
+            elif lease and any(IPv4Address(address) in span for span in spans):
+                lease = self._describe_unowned(address, lease)
+            else:
+                lease = None  # The network was replaced.
+            if lease:
+                yield address, lease
+
+    def _describe_owner(self, owner: Attached, former: Lease | None) -> Lease | None:
+        """Return the lease of an address that a container has; None if the user has chosen it."""
+        endpoint = owner.endpoint
+        is_same = former is not None and former["service"] == endpoint["service"]
+        is_pin = bool(former and former["is_pin"] and is_same and endpoint["is_asked"])
+        if endpoint["is_asked"] and not is_pin:
+            return None
+        lease = Lease(
+            service=endpoint["service"],
+            host=owner.host,
+            container=endpoint["container"],
+            address6=endpoint["address6"],
+            is_pin=is_pin,
+            is_idle=False,
+            changed=former["changed"] if former else 0,
+        )
+        return lease if lease == former else self._stamp(lease)
+
+    def _describe_unowned(self, address: str, lease: Lease) -> Lease | None:
+        """Return what becomes of a lease whose address no member has; None if it ends."""
+        placed = [] if self.placement["is_down"] else self.placement["services"].get(lease["service"], [])
+        others = (found.endpoint for found in self.occupants.get(address, ()))
+        is_lost = any((e["project"], e["service"]) != (self.project, lease["service"]) for e in others)
+        if not lease["is_pin"] and (is_lost or not placed):
+            return None
+        is_out_of_sight = lease["host"] in placed and lease["host"] not in self.fleet.surveys
+        if lease["is_idle"] or is_out_of_sight or (not is_lost and self._has_heir(lease)):
+            return lease
+        return self._stamp(lease | {"is_idle": True})
+
+    def _has_heir(self, lease: Lease) -> bool:
+        """Return whether a stopped container without an address may yet get that of a lease."""
+        return any(
+            endpoint["container"] == lease["container"]
+            or (lease["is_pin"] and (host, endpoint["service"]) == (lease["host"], lease["service"]))
+            for host, endpoint in self.members
+            if not endpoint["address"]
+        )
+
+    def _stamp(self, lease: Lease) -> Lease:
+        """Return a lease that wins over its former copies, also if this machine's clock is behind."""
+        return lease | {"changed": max(self.fleet.now, lease["changed"] + 0.001)}
+
+    def grant_address(self, claim: Claim, *, reuses: bool) -> Pin | None:
+        """Lease an address to a container; None if none is left.
+
+        Unless it ``reuses``, it takes no idle address: a client on a skipped host may still translate that.
+        """
+        claimant = next((m for m in self.members if m.endpoint["container"] == claim["container"]), None)
+        if not claimant or not (address := next(self._iter_choices(claimant, claim, reuses=reuses), "")):
+            return None
+        address6 = derive_address6(self.fleet.networks[self.network][claimant.host], address)
+        former = self.leases.get(address)
+        lease = Lease(
+            service=claimant.endpoint["service"],
+            host=claimant.host,
+            container=claim["container"],
+            address6=address6,
+            is_pin=True,
+            is_idle=False,
+            changed=former["changed"] if former else 0,
+        )
+        self.leases[address] = self._stamp(lease)
+        pinned = claimant.endpoint | {"address": address, "address6": address6, "is_asked": True}
+        self.members[self.members.index(claimant)] = Attached(claimant.host, pinned)
+        for key, other in self.leases.items():
+            if key != address and other["container"] == claim["container"] and not other["is_idle"]:
+                self.leases[key] = self._stamp(other | {"is_idle": True})
+        return Pin(address=address, address6=address6)
+
+    def _iter_choices(self, claimant: Attached, claim: Claim, *, reuses: bool) -> Iterator[str]:
+        """Yield the addresses that a container can have, the best first."""
+        network, service = self.fleet.networks[self.network][claimant.host], claimant.endpoint["service"]
+        own = {
+            address: lease
+            for address, lease in sorted(self.leases.items(), key=lambda entry: entry[1]["changed"])
+            if lease["is_pin"] and lease["service"] == service and is_in_pool(network, address)
+        }
+        sharers = self.occupants.get(claim["inherited"], ())
+        if claim["inherited"] in own and all(
+            (host, endpoint["project"], endpoint["service"]) == (claimant.host, self.project, service)
+            for host, endpoint in sharers
+        ):
+            yield claim["inherited"]
+        in_use = {*self.occupants, *(member.endpoint["address"] for member in self.members)}
+        free = {address: lease for address, lease in own.items() if address not in in_use}
+        yield from (a for a, lease in free.items() if not lease["is_idle"] and lease["host"] == claimant.host)
+        yield from (address for address, lease in free.items() if lease["is_idle"] and reuses)
+        yield from iter_free_addresses(network, self.list_taken())
+
+    def list_taken(self) -> set[str]:
+        """Return the addresses that no further service may get."""
+        others = (
+            book.get(self.network, {}) for name, book in self.fleet.books.items() if name != self.project
+        )
+        held = (found.endpoint["address"] for found in self.fleet.list_attached(self.network))
+        return {*self.leases, *held, *self._fixed, *(address for leases in others for address in leases)}
+
+    def end_forgotten(self) -> None:
+        """End the idle leases that no running container can remember. All hosts must have been asked."""
+        self.leases = {
+            address: lease
+            for address, lease in self.leases.items()
+            if not lease["is_idle"]
+            or address in self.occupants
+            or any(self.fleet.iter_clients(self.network, lease["changed"] + CLOCK_MARGIN_SECONDS))
+        }

@@ -1,0 +1,104 @@
+"""Decides where clients send each address of a service, and which addresses need a holder. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import cycle
+
+from overweave.agent.model.addresses import Pin, Translation
+from overweave.core.grouping import group_by_key
+
+from .fleet import Attached
+from .leases import Leases
+from .pools import can_choose
+
+
+def translate_addresses(leases: Leases, *, hides: bool) -> dict[str, Translation]:
+    """Return the translations on a network, by address.
+
+    An address that a container has is translated only for a while, so that no leftover rule can cut that
+    container off. That is done for those that an update has hidden, and with ``hides`` for all that are not
+    ready.
+    """
+    translations: dict[str, Translation] = {}
+    members = group_by_key((found.endpoint["service"], found) for found in leases.members)
+    for service in sorted({*members, *(lease["service"] for lease in leases.leases.values())}):
+        own = [found for found in members.get(service, ()) if found.endpoint["address"]]
+        resting = {found.endpoint["address"]: found for found in own if not _is_serving(found)}
+        serving = [found for found in own if found.endpoint["address"] not in resting]
+        targets = _choose_targets(leases, service, serving, own)
+        # The latest first: a client that remembers two replicas gets two others.
+        idle = sorted(_iter_idle(leases, service), key=lambda pin: -leases.leases[pin["address"]]["changed"])
+        for pin, target in zip(idle, cycle(targets)):
+            is_vacant = pin["address"] not in leases.occupants
+            translations |= _translate(pin, target, service, is_vacant=is_vacant, expires=False)
+        hidden = [found for found in resting.values() if serving and (hides or found.endpoint["is_hidden"])]
+        for found, target in zip(hidden, cycle(targets)):
+            translations |= _translate(_get_pin(found), target, service, is_vacant=False, expires=True)
+    return translations
+
+
+def _is_serving(found: Attached) -> bool:
+    return found.endpoint["is_ready"] and not found.endpoint["is_hidden"]
+
+
+def _get_pin(found: Attached) -> Pin:
+    return Pin(address=found.endpoint["address"], address6=found.endpoint["address6"])
+
+
+def _choose_targets(leases: Leases, service: str, serving: list[Attached], own: list[Attached]) -> list[Pin]:
+    """Return the best addresses of a service. If nothing serves, clients wait for what is to come."""
+    hosts = leases.placement["services"].get(service, ())
+    running = [found for found in own if found.endpoint["is_client"]]
+    for group in (serving, running, own):
+        if best := [found for found in group if found.host in hosts] or group:
+            return sorted(map(_get_pin, best), key=lambda pin: pin["address"])
+    return [
+        Pin(address=address, address6=lease["address6"])
+        for address, lease in leases.leases.items()
+        if lease["service"] == service and not lease["is_idle"]
+    ]
+
+
+def _iter_idle(leases: Leases, service: str) -> Iterator[Pin]:
+    """Yield a service's idle addresses, except for those that a stranger has taken."""
+    for address, lease in leases.leases.items():
+        if lease["service"] == service and lease["is_idle"] and not list_strangers(leases, address):
+            yield Pin(address=address, address6=lease["address6"])
+
+
+def list_strangers(leases: Leases, address: str) -> list[Attached]:
+    """Return the containers that have a leased address, and don't belong to its service."""
+    owner = leases.project, leases.leases[address]["service"]
+    return [
+        found
+        for found in leases.occupants.get(address, ())
+        if (found.endpoint["project"], found.endpoint["service"]) != owner
+    ]
+
+
+def _translate(
+    source: Pin, target: Pin, service: str, *, is_vacant: bool, expires: bool
+) -> dict[str, Translation]:
+    pairs = (source["address"], target["address"]), (source["address6"], target["address6"])
+    return {
+        old: Translation(address=new, expires=expires, service=service, is_vacant=is_vacant)
+        for old, new in pairs
+        if old and new and old != new
+    }
+
+
+def choose_holders(leases: Leases, *, skips_hosts: bool) -> Iterator[tuple[str, Pin]]:
+    """Yield each vacant address that Docker might give away, with the host that is to hold it."""
+    attached, networks = leases.fleet.list_attached(leases.network), leases.fleet.networks[leases.network]
+    present = {e["address"]: host for host, e in attached if e["holds_for"] == leases.project}
+    for address, lease in leases.leases.items():
+        if lease["is_pin"] or not lease["is_idle"] or address in leases.occupants:
+            continue
+        able = [host for host, network in networks.items() if can_choose(network, address)]
+        # A swarm keeps the addresses of a node that is down, and a skipped host may have the holder.
+        if address not in present and (skips_hosts or not able):
+            able = [host for host in able if not networks[host]["is_overlay"] or host == lease["host"]]
+        placed = leases.placement["services"].get(lease["service"], ())
+        if host := present.get(address) or next((h for h in (*placed, *able) if h in able), ""):
+            yield host, Pin(address=address, address6=lease["address6"])

@@ -1,0 +1,80 @@
+"""Plans the steps that record a project's addresses before a change, and translate them after it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from functools import cached_property
+
+from overweave.projects.addresses.decisions import AddressDecisions, AddressScope
+from overweave.projects.addresses.fleet import FleetAddresses
+from overweave.projects.addresses.promises import Demand, Doubt, describe_unpinned, find_doubts
+from overweave.projects.addresses.steps import TranslateAddresses
+from overweave.remote.steps import Stage
+
+from .decisions import Decisions
+
+
+class AddressPlanner:
+    def __init__(self, decided: Decisions) -> None:
+        self._decided, summary = decided, decided.bundle.summary
+        fixed = {network.name: [*map(str, network.fixed)] for network in summary.networks}
+        self.scope = AddressScope(
+            fixed={name: fixed.get(name, []) for name in summary.network_names.values()},
+            has_all_hosts=not decided.intent.away,
+            seconds=decided.intent.seconds + decided.intent.drain,
+        )
+
+    @cached_property
+    def _present(self) -> AddressDecisions:
+        surveys = {host: state.addresses for host, state in self._decided.states.items()}
+        fleet = FleetAddresses(surveys, self._decided.intent.time)
+        return AddressDecisions(fleet, self._decided.bundle.name, self.scope)
+
+    def plan_first_stage(self) -> Iterator[Stage]:
+        """Yield the stage that mends what is outdated, and notes the addresses that Docker has chosen: they
+        are unknown once their containers have stopped."""
+        has_unknown = self._present.book and not self._present.fleet.books.get(self._present.project)
+        if has_unknown or self._present.needs_writing():
+            yield self._plan_stage("clients may remember them")
+
+    def plan_last_stage(self) -> Iterator[Stage]:
+        """Yield the stage that ends a change of containers."""
+        if (
+            any(self._decided.bundle.services[name].networks for name in self._decided.hosts)
+            or self._present.book
+        ):
+            yield self._plan_stage("they may remember former ones")
+
+    def _plan_stage(self, why: str) -> Stage:
+        decided = self._decided
+        return Stage(
+            "addresses",
+            (TranslateAddresses(next(iter(decided.states)), why, decided.bundle.remote, self.scope),),
+        )
+
+    def list_doubts(self, demands: list[Demand]) -> list[Doubt]:
+        """Return why clients may not follow the services that start."""
+        doubts = [*find_doubts(self._present, demands)]
+        if (away := self._decided.intent.away) and self._present.book:
+            note = (
+                f"containers on {', '.join(away)} are not told of new addresses. If they run on, `overweave "
+                "repair` does that when the hosts answer"
+            )
+            doubts += (Doubt(network, note) for network in sorted({demand.network for demand in demands}))
+        return [*doubts, *self._doubt_host_clients(demands)]
+
+    def _doubt_host_clients(self, demands: list[Demand]) -> Iterator[Doubt]:
+        """Yield a doubt for each service in its host's network that needs another. Its host has no table."""
+        networks = self._present.fleet.networks
+        for name, client in self._decided.bundle.services.items():
+            for demand in demands if client.is_in_host_network else ():
+                network = networks.get(demand.network, {}).get(demand.host)
+                if demand.service in client.dependencies and network and not network["is_overlay"]:
+                    yield Doubt(
+                        demand.network,
+                        f"{name} is in its host's network, and is not told of a new address of "
+                        f"{demand.service}. If it looks names up only once, restart it afterwards",
+                    )
+
+    def describe_unpinned(self, started: Collection[str]) -> Iterator[str]:
+        return describe_unpinned(self._present, {*started})
