@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.kernel.project_fleet.hosts import Host
+from tests.kernel.project_fleet.networks import Overlay, Routed
 from tests.lab.marks import CURRENT, CURRENT_ID
 
 from overweave.agent.project.state import get_label, get_name
@@ -24,6 +25,8 @@ IMAGE_SETTINGS = (
 )
 """With these and `HEALTH_CHECK`, real containers do what the fake's only pretend."""
 HEALTH_CHECK = "{test: '[ \"$$HEALTH\" != bad ]', interval: 100ms, retries: 1}"
+OWN_LABEL = "--label=com.docker.compose.project=pact"
+SUBNET, IP_RANGE = "10.231.0.0/24", "10.231.0.0/26"
 CLEAN_UP = f"""\
 for kind in container volume network; do
   [ $kind = container ] && all=-a force=-fv || all= force=
@@ -76,6 +79,21 @@ class Docker:
         mounts = self.list_entries()[name]["Mounts"]
         return {m["Destination"]: (m["Type"], m.get("Name") or m["Source"], m["RW"]) for m in mounts}
 
+    def get_endpoint(self, name):
+        """Return the address that a container has, and the one that it seems to ask for."""
+        endpoint = self.list_entries()[name]["NetworkSettings"]["Networks"]["pact"]
+        return endpoint["IPAddress"], (endpoint["IPAMConfig"] or {}).get("IPv4Address", "")
+
+    def read_state_file(self, name):
+        return json.loads(self.do(f"cat $(dirname {self.inspect(name)['HostnamePath']})/config.v2.json"))
+
+    def pin(self, name, address):
+        """Connect a stopped container anew, with an address and the alias `pinned`."""
+        container = {"Container": self.inspect(name)["Id"]}
+        settings = {"Aliases": ["pinned"], "IPAMConfig": {"IPv4Address": address, "IPv6Address": ""}}
+        self.post("/networks/pact/disconnect", container)
+        self.post("/networks/pact/connect", container | {"EndpointConfig": settings})
+
     def list_tags(self):
         return sorted(
             t.removesuffix(":latest") for e in self.get("/images/json") for t in e["RepoTags"] or ()
@@ -86,6 +104,11 @@ class FakeDocker(Docker):
     def __init__(self, host):
         super().__init__(host, host.engine.answer)
         self.do("docker pull app; docker pull app-volume")
+        self.post = host.engine.post
+
+    def create_network(self, driver):
+        network = Overlay("pact", SUBNET, IP_RANGE) if driver == "overlay" else Routed("pact", SUBNET)
+        network.add_hosts([self.host])
 
     def has_run_again(self, name, script):
         before = (container := self.host.engine.find_container(f"pact-{name}")).starts
@@ -96,6 +119,7 @@ class FakeDocker(Docker):
 class RealDocker(Docker):
     def __init__(self, host, image, archive):
         super().__init__(host, self._ask_api)
+        self.clean_up = CLEAN_UP
         if "app-volume" not in self.list_tags():
             if image not in self.list_tags():
                 assert host.run(("docker", "load"), stdin=archive.read_bytes()).ok
@@ -108,6 +132,17 @@ class RealDocker(Docker):
     def _ask_api(self, path):
         ran = self.host.run(("curl", "-sf", "--unix-socket", "/run/docker.sock", f"http://docker{path}"))
         return json.loads(ran.stdout) if ran.ok else None
+
+    def post(self, path, body):
+        options = "-sS --fail-with-body -H 'Content-Type: application/json' -d @-"
+        self.do(f"curl {options} --unix-socket /run/docker.sock http://docker{path}", json.dumps(body))
+
+    def create_network(self, driver):
+        if driver == "overlay" and self.get("/info")["Swarm"]["LocalNodeState"] == "inactive":
+            self.do("docker swarm init --advertise-addr=127.0.0.1")
+            self.clean_up += "docker swarm leave --force"
+        options = f"--driver={driver} --attachable --subnet={SUBNET} --ip-range={IP_RANGE} {OWN_LABEL}"
+        self.do(f"docker network create {options} pact")
 
     def has_run_again(self, name, script):
         before = self.inspect(name)["State"]["StartedAt"]
@@ -132,7 +167,7 @@ def docker(request):
             yield FakeDocker(host)
     else:
         yield (real := RealDocker(*request.getfixturevalue("lab_host")))
-        real.do(CLEAN_UP)
+        real.do(real.clean_up)
 
 
 def test_scaling_adds_successors_beside_outdated_containers(docker):
@@ -201,8 +236,7 @@ def test_state_tells_health_crashes_jobs_and_stops_apart(docker):
     for name, code in {"crash-1": 1, "job-1": 0, "flop-1": 1, "plain-1": 137}.items():
         state = docker.await_state(name, f"Exited ({code})")
         assert (state["Status"], state["ExitCode"]) == ("exited", code)
-    engine_file = f"$(dirname {docker.inspect('job-1')['HostnamePath']})/config.v2.json"
-    assert json.loads(docker.do(f"cat {engine_file}"))["HasBeenManuallyStopped"] is False
+    assert docker.read_state_file("job-1")["HasBeenManuallyStopped"] is False
     docker.do("docker start pact-plain-1")
     assert docker.list_field("State")["plain-1"] == "running"
 
@@ -313,3 +347,39 @@ def test_prune_removes_stopped_containers_and_their_images_and_leaves_one_tag(do
     docker.do("for tag in apx:1 apz:1 apy:1; do docker tag app $tag; done; docker system prune -af")
     assert (list(docker.list_entries()), bool(docker.get("/volumes/pact_data"))) == (["web-1"], True)
     assert [tag for tag in docker.list_tags() if tag.startswith("ap")] == ["apz:1"]
+
+
+@pytest.mark.parametrize("driver", ["bridge", pytest.param("overlay", marks=pytest.mark.long)])
+def test_pinned_container_keeps_its_address_and_starts_only_if_that_is_free(docker, driver):
+    pin, is_overlay = "10.231.0.200", driver == "overlay"
+    docker.create_network(driver)
+    (network,) = (network for network in docker.get("/networks") if network["Name"] == "pact")
+    (pool,) = network["IPAM"]["Config"]
+    assert (network["Driver"], pool["Subnet"], pool["IPRange"]) == (driver, SUBNET, IP_RANGE)
+    docker.write("networks: {default: {name: pact, external: true}}", web="", plain="")
+    docker.do(f"{UP} --no-start")
+    assert docker.get_endpoint("web-1") == ("", "")
+    docker.pin("web-1", pin)
+    docker.do(f"{UP} --detach")
+    assert docker.get_endpoint("web-1") == (pin, pin)
+    assert "pinned" in docker.inspect("web-1")["NetworkSettings"]["Networks"]["pact"]["Aliases"]
+
+    first, asked = docker.get_endpoint("plain-1")
+    saved = docker.read_state_file("plain-1")["NetworkSettings"]["Networks"]["pact"]
+    assert (asked, saved["IPAMOperational"]) == ((first, True) if is_overlay else ("", False))
+    docker.do("docker stop pact-web-1 pact-plain-1")
+    assert [*map(docker.get_endpoint, ("web-1", "plain-1"))] == [("", pin), ("", "")]
+    docker.do("docker start pact-plain-1")
+    # A bridge gives the first free address, and a swarm the next.
+    assert (docker.get_endpoint("plain-1")[0] == first) is not is_overlay
+
+    options = f"--name=pact-other {OWN_LABEL} --network=pact --ip={pin} --entrypoint=sleep"
+    docker.do(f"docker run --detach {options} app 1d")
+    config, refusal = docker.inspect("other")["Config"], docker.refuse("docker start pact-web-1")
+    assert (config["Entrypoint"], config["Cmd"]) == (["sleep"], ["1d"])
+    reason = "attaching to network failed" if is_overlay else "Address already in use"
+    assert (reason in refusal, reason in docker.inspect("web-1")["State"]["Error"]) == (True, True)
+    docker.do("docker rm --force pact-other; docker start pact-web-1")
+    assert (docker.get_endpoint("web-1"), docker.inspect("web-1")["State"]["Error"]) == ((pin, pin), "")
+    docker.do(f"{UP} --detach --force-recreate web")
+    assert docker.get_endpoint("web-1")[0] != pin

@@ -7,6 +7,7 @@ import shlex
 
 from tests.kernel.project_fleet.compose_files import DockerError, ProjectFiles, map_texts
 from tests.kernel.project_fleet.containers import EXEC_OPTIONS, LABEL, Script, hash_config
+from tests.kernel.project_fleet.networks import Endpoint
 from tests.kernel.project_fleet.options import parse_options
 
 VERSION = "2.40.3"
@@ -43,6 +44,11 @@ def run_compose(engine, folder, words, environment):
         raise DockerError(f"no such service: {unknown[0]}")
     compose = Compose(engine, files.folder, model, names or list(model["services"]), options)
     return (compose.run(command, environment) if verb == "run" else getattr(compose, verb)()) or ""
+
+
+def _make_endpoint(service, settings):
+    asked = {"IPv4Address": settings["ipv4_address"]} if "ipv4_address" in settings else {}
+    return Endpoint([service, *settings.get("aliases", ())], asked)
 
 
 class Compose:
@@ -152,7 +158,10 @@ class Compose:
 
     def _create_container(self, name, number, old=None, *, is_one_off=False):
         config = {"environment": {}, "network_mode": "", **self.services[name]}
-        networks = [self.model["networks"][key]["name"] for key in config.get("networks", ())]
+        endpoints = {
+            self.model["networks"][key]["name"]: _make_endpoint(name, settings or {})
+            for key, settings in config.get("networks", {}).items()
+        } or {config["network_mode"]: Endpoint()}
         own_volumes = []
         mounts = [*self._make_mounts(config, old, own_volumes)]
         return self.engine.create_container(
@@ -164,7 +173,8 @@ class Compose:
             is_one_off=is_one_off,
             mounts=mounts,
             own_volumes=own_volumes,
-            networks=networks or [config["network_mode"]],
+            networks=[*endpoints],
+            endpoints=endpoints,
         )
 
     def _make_mounts(self, config, old, own_volumes):

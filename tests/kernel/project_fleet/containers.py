@@ -14,11 +14,16 @@ import json
 import shlex
 import time
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
+
+from tests.kernel.project_fleet.networks import Endpoint
+from tests.kernel.project_fleet.sandbox import Sandbox
 
 LABEL = "com.docker.compose."
 STATE_FOLDER = "/run/containers"
 PAST = int(time.time()) - 86400
-"""All containers seem to have started then, so that nothing waits for them to settle."""
+SETTLED_SECONDS = 1
+"""A container seems to have started so much earlier, so that nothing waits for it to settle."""
 KILLED = 137
 UNHASHED = ("depends_on", "profiles", "pull_policy", "scale")
 EXEC_OPTIONS = "--interactive|-i --no-tty|--no-TTY|-T --user=|-u= --workdir=|-w= --env=|-e="
@@ -39,7 +44,8 @@ def hash_config(config):
 class Container:
     """``config`` is its service as `compose config` prints it, always with `environment` and
     `network_mode`. ``own_volumes`` are the anonymous ones that were made for it. ``starts`` counts how often
-    it has started."""
+    it has started. It has a ``sandbox`` while it runs in one of the fleet's networks. One of `docker run` has
+    no ``project``."""
 
     id: str
     project: str
@@ -56,6 +62,10 @@ class Container:
     state: str = "created"
     exit_code: int = 0
     starts: int = 0
+    started: float = PAST
+    error: str = ""
+    endpoints: dict[str, Endpoint] = field(default_factory=dict)
+    sandbox: Sandbox | None = None
 
     @property
     def name(self):
@@ -71,6 +81,15 @@ class Container:
     def is_running(self, value):
         if value != self.is_running:
             self.state, self.exit_code = ("running", 0) if value else ("exited", KILLED)
+        if not value:
+            self.leave_networks()
+
+    def leave_networks(self):
+        for endpoint in self.endpoints.values():
+            endpoint.addresses = {}
+        sandbox, self.sandbox = self.sandbox, None
+        if sandbox:
+            sandbox.close()
 
     @property
     def own_exit_code(self):
@@ -97,6 +116,8 @@ class Container:
 
     @property
     def labels(self):
+        if not self.project:
+            return self.config["labels"]
         own = {
             "project": self.project,
             "service": self.service,
@@ -124,15 +145,28 @@ class Container:
             "ImageID": self.image_id,
             "Ports": self.ports if self.is_running else [],
             "Mounts": self.mounts,
+            "NetworkSettings": self._describe_networks(Aliases=None),
         }
 
+    def _describe_networks(self, **more):
+        return {"Networks": {n: {"NetworkID": n, **e.describe(), **more} for n, e in self.endpoints.items()}}
+
+    def format_state_file(self, *, was_stopped):
+        """Return the engine's config.v2.json, which says more than its API."""
+        settings = self._describe_networks()
+        for name, endpoint in settings["Networks"].items():
+            endpoint["IPAMOperational"] = self.endpoints[name].is_operational
+        return json.dumps({"HasBeenManuallyStopped": was_stopped, "NetworkSettings": settings})
+
     def inspect(self):
-        past, never = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(PAST)), "0001-01-01T00:00:00Z"
+        past = datetime.fromtimestamp(self.started, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+        never, sandbox = "0001-01-01T00:00:00Z", self.sandbox
         state = {
             "Status": self.state,
             "Running": self.is_running,
             "ExitCode": self.exit_code,
-            "Pid": 0,
+            "Error": self.error,
+            "Pid": sandbox.pid if sandbox else 0,
             "StartedAt": never if self.state == "created" else past,
             "FinishedAt": past if self.state == "exited" else never,
         }
@@ -150,9 +184,15 @@ class Container:
                     for port in self.ports
                 },
             },
-            "Config": {"Image": self.config["image"], "Env": self._list_variables(), "Labels": self.labels},
+            "Config": {
+                "Image": self.config["image"],
+                "Env": self._list_variables(),
+                "Labels": self.labels,
+                "Entrypoint": self.config.get("entrypoint"),
+                "Cmd": self.config.get("command"),
+            },
             "Mounts": self.mounts,
-            "NetworkSettings": {"Networks": {n: {"NetworkID": n, "IPAddress": ""} for n in self.networks}},
+            "NetworkSettings": self._describe_networks(),
         }
 
     def _list_variables(self):

@@ -7,14 +7,16 @@ tests/contract/test_compose_engine.py holds it to the real one. What it does not
 from __future__ import annotations
 
 import hashlib
-import json
 import shutil
+import time
 from pathlib import Path
 
 from tests.kernel.project_fleet.compose import run_compose
 from tests.kernel.project_fleet.compose_files import DockerError
-from tests.kernel.project_fleet.containers import EXEC_OPTIONS, PAST, STATE_FOLDER, Container
+from tests.kernel.project_fleet.containers import EXEC_OPTIONS, PAST, SETTLED_SECONDS, STATE_FOLDER, Container
+from tests.kernel.project_fleet.networks import Endpoint, Network
 from tests.kernel.project_fleet.options import parse_options
+from tests.kernel.project_fleet.sandbox import Sandbox
 
 DOCKER_ROOT = "/srv/docker"
 VOLUME_MARK = "da7a"
@@ -26,6 +28,8 @@ OPTIONS = {
     "pull": "--platform=",
     "rm": "--force|-f --volumes|-v",
     "rmi": "--no-prune",
+    "run": "--detach --name= --label= --network= --ip= --ip6= --entrypoint= --restart= --stop-signal= "
+    "--log-driver=",
     "stop": "--timeout=|-t=",
     "system prune": "--all|-a --force|-f",
     "volume create": "--label=",
@@ -44,7 +48,7 @@ class Engine:
     before it is run, and may raise `DockerError`.
 
     An image whose name ends in ``-volume`` declares the volume /data. Any image can be pulled, unless the
-    engine ``fails_to_pull``.
+    engine ``fails_to_pull``. Containers get addresses only in the ``networks`` that a test has added.
     """
 
     def __init__(self, name: str, root: Path):
@@ -53,6 +57,7 @@ class Engine:
         self.containers: list[Container] = []
         self.volumes: dict[str, dict] = {}
         self.images: dict[str, str] = {}
+        self.networks: dict[str, Network] = {}
         self.fails_to_start = self.fails_to_pull = False
         self._count, self._loaded = 0, set()
 
@@ -87,10 +92,31 @@ class Engine:
                 fields = {"Id": key, "RootFS": {"Layers": [key]}, "Config": {}, "Architecture": "amd64"}
                 return fields | {"RepoTags": self._list_tags(key)} if key else None
             case ["networks"]:
-                return []
+                return [network.describe(self.name) for network in self.networks.values()]
+            case ["networks", name]:
+                return self.networks[name].describe(self.name) if name in self.networks else None
             case ["info"]:
                 return {"DockerRootDir": DOCKER_ROOT}
         raise NotImplementedError(path)
+
+    def post(self, path, body):
+        """Carry out a POST to the API. Raises `DockerError`."""
+        _, kind, name, action = path.split("/")
+        container = self.find_container(body["Container"])
+        if kind != "networks" or container.is_running:
+            raise NotImplementedError(path)
+        self.on_command(("network", action, name, container.id))
+        if action == "disconnect":
+            if name not in container.endpoints:
+                raise DockerError(f"container {container.id} is not connected to the network {name}")
+            container.endpoints = {key: own for key, own in container.endpoints.items() if key != name}
+        elif action == "connect" and name not in container.endpoints:
+            settings = body["EndpointConfig"]
+            asked = {key: value for key, value in (settings.get("IPAMConfig") or {}).items() if value}
+            self.networks[name].check_addresses(asked)
+            container.endpoints = container.endpoints | {name: Endpoint(settings.get("Aliases") or [], asked)}
+        else:
+            raise NotImplementedError(path)
 
     def _describe(self, container):
         has_tag = self.find_image(container.config["image"]) == container.image_id
@@ -107,6 +133,8 @@ class Engine:
             case ["start", _, *_]:
                 for container in map(self.find_container, names):
                     self.start_container(container)
+            case ["run", image, *command] if "detach" in options:
+                return self._run_container(image, command, options)
             case ["stop", _, *_]:
                 for container in map(self.find_container, names):
                     container.is_running = False
@@ -133,6 +161,21 @@ class Engine:
             case _:
                 return self._run_on_images(verb, names)
         return ""
+
+    def _run_container(self, image, command, options):
+        (name,), (network,) = options["name"], options["network"]
+        if any(container.name == name for container in self.containers):
+            raise DockerError(f'Conflict. The container name "/{name}" is already in use')
+        labels = dict(label.split("=", 1) for label in options.get("label", ()))
+        config = {"image": image, "container_name": name, "labels": labels, "environment": {}}
+        config |= {"entrypoint": options.get("entrypoint"), "command": command}
+        keys = {"ip": "IPv4Address", "ip6": "IPv6Address"}
+        asked = {key: options[option][-1] for option, key in keys.items() if option in options}
+        self.networks[network].check_addresses(asked)
+        endpoints = {network: Endpoint(asked=asked)}
+        container = self.create_container("", "", "", config, networks=[network], endpoints=endpoints)
+        self.start_container(container)
+        return container.id
 
     def _run_on_images(self, verb, names):
         match [verb, *names]:
@@ -230,18 +273,44 @@ class Engine:
     def start_container(self, container):
         if container.is_running:
             return
-        if self.fails_to_start:
+        if self.fails_to_start and container.project:
             raise DockerError("the container does not start")
         taken = {port["PublicPort"] for other in self.containers if other.is_running for port in other.ports}
         if any(port["PublicPort"] in taken for port in container.ports):
             raise DockerError("port is already allocated")
-        container.is_running, container.starts = True, container.starts + 1
+        networks = [self.networks[name] for name in container.endpoints if name in self.networks]
+        self._join_networks(container, networks)
+        container.started, container.starts = time.time() - SETTLED_SECONDS, container.starts + 1
+        container.is_running = True
+        for network in networks:
+            network.on_join(container)
         self.on_start(container)
         if container.own_exit_code is not None and not container.is_one_off:
             container.state, container.exit_code = "exited", container.own_exit_code
-            # The product reads this file of the engine, to tell a job from a server that was stopped.
-            (folder := self.locate(f"{STATE_FOLDER}/{container.id}")).mkdir(parents=True, exist_ok=True)
-            (folder / "config.v2.json").write_text(json.dumps({"HasBeenManuallyStopped": False}))
+            container.leave_networks()
+            self._write_state_file(container, was_stopped=False)
+
+    def _join_networks(self, container, networks):
+        try:
+            for network in networks:
+                network.assign_addresses(self.name, container)
+        except DockerError as e:
+            container.error = str(e)
+            container.leave_networks()
+            raise
+        container.error = ""
+        if networks:
+            container.sandbox = Sandbox()
+            # A server ends only by being stopped.
+            self._write_state_file(container, was_stopped=True)
+
+    def _write_state_file(self, container, *, was_stopped):
+        (folder := self.locate(f"{STATE_FOLDER}/{container.id}")).mkdir(parents=True, exist_ok=True)
+        (folder / "config.v2.json").write_text(container.format_state_file(was_stopped=was_stopped))
+
+    def stop_all(self):
+        for container in self.containers:
+            container.is_running = False
 
     def remove_containers(self, ids, *, volumes=False, force=False):
         for container in [c for c in self.containers if c.id in ids or c.name in ids]:

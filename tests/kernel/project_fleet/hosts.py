@@ -44,11 +44,25 @@ skip.total, time.sleep, time.monotonic = 0, skip, lambda real=time.monotonic: re
 class ApiHandler(socketserver.StreamRequestHandler):
     def handle(self):
         while line := self.rfile.readline():
-            if line.startswith(b"GET "):
-                answer = self.server.host.engine.answer(line.split()[1].decode())
-                body = json.dumps(answer)
-                head = f"HTTP/1.1 {404 if answer is None else 200} -\r\nContent-Length: {len(body)}"
-                self.wfile.write(f"{head}\r\n\r\n{body}".encode())
+            method, path, _ = line.decode().split()
+            lines = iter(lambda: self.rfile.readline().decode().strip().lower(), "")
+            length = dict(header.split(": ", 1) for header in lines).get("content-length", 0)
+            status, answer = self._answer(method, path, self.rfile.read(int(length)))
+            body = json.dumps(answer)
+            with contextlib.suppress(ConnectionError):
+                self.wfile.write(f"HTTP/1.1 {status} -\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+
+    def _answer(self, method, path, body):
+        host = self.server.host
+        try:
+            answer = host.engine.answer(path) if method == "GET" else host.engine.post(path, json.loads(body))
+        except DockerError as e:
+            return 400, {"message": str(e)}
+        except Exception as e:
+            host.faults.append(fault := f"the fake {method} {path}: {e!r}")
+            traceback.print_exc()
+            return 500, {"message": fault}
+        return 404 if answer is None and method == "GET" else 200, answer
 
 
 class CommandHandler(socketserver.StreamRequestHandler):
@@ -168,6 +182,7 @@ class Host:
 
     def wipe(self):
         """Reinstall the host."""
+        self.engine.stop_all()
         self.do("umount /mnt/pg /srv/docker 2> /dev/null || :; find /srv /mnt -mindepth 1 -delete")
         on_start, self.engine = self.engine.on_start, Engine(self.name, self.root)
         self.engine.on_start = on_start
@@ -189,6 +204,7 @@ class Host:
 
     def close(self):
         self.kill_programs()
+        self.engine.stop_all()
         for server in self._servers:
             server.shutdown()
             server.server_close()
