@@ -11,6 +11,8 @@ from functools import cached_property
 from ipaddress import IPv4Network
 from pathlib import Path
 
+from overweave.agent.model.addresses import HOLD_LABEL as HOLD_LABEL
+from overweave.agent.model.addresses import HOLD_PREFIX
 from overweave.agent.model.policy import Rule
 from overweave.agent.model.records import ANCHOR_PREFIX as ANCHOR_PREFIX
 from overweave.agent.model.records import PROBE_LABEL as PROBE_LABEL
@@ -32,12 +34,15 @@ SPEC_LABEL = "io.overweave.spec"
 ANCHOR_LABEL = "io.overweave.anchor"
 """Labels of Overweave's containers: the run of a probe, the digest of the spec, and the network of an anchor.
 Names can't identify them, because the next inventory may call the host something else."""
-OWN_PREFIXES = (ANCHOR_PREFIX, "overweave-probe-")
+IDLE_PREFIXES = (ANCHOR_PREFIX, HOLD_PREFIX)
+"""The name prefixes of Overweave's idle containers, which reports leave out: anchors, and holders of
+addresses."""
+OWN_PREFIXES = (*IDLE_PREFIXES, "overweave-probe-")
 """The name prefixes that mark endpoints of Overweave's containers, since an endpoint has a name but no
 labels."""
 OVERHEAD_LABEL = "io.overweave.overhead"
 """The label of a routed network that says how many bytes its MTU leaves for VXLAN."""
-OWN_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL})
+OWN_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL, HOLD_LABEL})
 """Each of Overweave's containers has one of these."""
 OWN_LOG_CONFIG = {"Type": "json-file", "Config": {"max-size": "10m", "max-file": "3"}}
 """``LogConfig`` of Overweave's containers. With the engine's default, such as fluentd, they would not start

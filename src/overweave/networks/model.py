@@ -19,7 +19,7 @@ class NetworkPresence:
     - ``vnis``: the network's VXLAN IDs, according to the host's VXLAN devices and its engine.
     - ``endpoints``: the number of endpoints on this host; None if the engine did not report it.
     - ``listed``: false if containers are on the network but the engine does not list it.
-    - ``anchors``: how many of the endpoints are those of anchors.
+    - ``anchors``: how many of the endpoints are those of anchors, or of holders of addresses.
     """
 
     id: str

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from overweave.core.model import ANCHOR_PREFIX
+from overweave.core.model import IDLE_PREFIXES
 from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.steps import abbreviate_names
 
@@ -69,7 +69,7 @@ def _build_presence(host: HostNetworks, record: NetworkRecord) -> NetworkPresenc
         vnis=record.vnis,
         endpoints=len(record.attached) if can_count else None,
         listed=record.listed,
-        anchors=sum(endpoint.holder.startswith(ANCHOR_PREFIX) for endpoint in record.attached),
+        anchors=sum(endpoint.holder.startswith(IDLE_PREFIXES) for endpoint in record.attached),
     )
 
 

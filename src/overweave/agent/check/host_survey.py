@@ -11,6 +11,7 @@ from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.linux.listeners import list_tcp_listeners
+from overweave.agent.model.addresses import HOLD_LABEL
 from overweave.agent.model.records import PROBE_LABEL, RESERVED_ADDRESSES, SWARM_TASK_LABEL, is_ip
 from overweave.agent.project.state import list_misplacements
 from overweave.agent.runtime.engine import EngineClient, EngineError
@@ -133,7 +134,7 @@ class HostSurveyor:
     def _list_failed_starts(self, networks: set[str], running: Collection[str]) -> Iterator[tuple[str, str]]:
         """Yield the name and error of each container that a network error kept from starting."""
         for entry in self._engine.get(STOPPED_CONTAINERS_PATH) or ():
-            if not {PROBE_LABEL, SWARM_TASK_LABEL}.isdisjoint(entry.get("Labels") or ()):
+            if not {PROBE_LABEL, HOLD_LABEL, SWARM_TASK_LABEL}.isdisjoint(entry.get("Labels") or ()):
                 continue
             # A failed start leaves an exit code other than 0, so finished jobs need no inspection.
             if entry["Status"].startswith("Exited (0)"):

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from overweave.agent.linux.listeners import ANY_ADDRESS, list_tcp_listeners, list_udp_ports
 from overweave.agent.linux.namespaces import enter_namespace
 from overweave.agent.linux.routing import find_source_and_mtu
+from overweave.agent.model.addresses import HOLD_LABEL
 from overweave.agent.model.policy import OVERWEAVE_LABELS, build_container_terms
 from overweave.agent.model.records import (
     PROBE_LABEL,
@@ -178,7 +179,11 @@ class ContainerSurveyor:
         inspected, running, skipped = [], [], []
         for entry in listed:
             labels = entry.get("Labels") or {}
-            if PROBE_LABEL in labels or (self._label and not _has_label(labels, self._label)):
+            if (
+                PROBE_LABEL in labels
+                or HOLD_LABEL in labels
+                or (self._label and not _has_label(labels, self._label))
+            ):
                 continue
             attached = ((entry.get("NetworkSettings") or {}).get("Networks") or {}).values()
             key = (entry["Id"], *entry["Names"], *sorted(endpoint["EndpointID"] for endpoint in attached))

@@ -8,6 +8,7 @@ import select
 import time
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.addresses import HOLD_LABEL
 from overweave.agent.model.records import ANCHOR_PREFIX, PROBE_LABEL
 from overweave.agent.model.shared_containers import (
     API_SOCKET,
@@ -55,7 +56,7 @@ class ContainerReader:
         if not raw or raw["State"]["Status"] not in ("running", "paused"):
             return None
         labels, mode = raw["Config"]["Labels"] or {}, raw["HostConfig"]["NetworkMode"]
-        if PROBE_LABEL in labels or raw["Name"].startswith(f"/{ANCHOR_PREFIX}"):
+        if PROBE_LABEL in labels or HOLD_LABEL in labels or raw["Name"].startswith(f"/{ANCHOR_PREFIX}"):
             return None
         owner = self.engine.get(f"/containers/{mode[10:]}/json") if mode.startswith("container:") else None
         endpoints, networks = {}, {}

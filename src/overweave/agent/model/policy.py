@@ -12,6 +12,7 @@ from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .addresses import HOLD_LABEL
 from .records import PROBE_LABEL, load_json_text
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ TCP, UDP, ICMP = PROTOCOLS = "tcp", "udp", "icmp"
 LAST_PORT = 65535
 EVERY_CONTAINER = "every"
 """The term that each container of a user has. Overweave's own have none, so no rule cuts a proof off."""
-OVERWEAVE_LABELS = (PROBE_LABEL, "io.overweave.anchor")
+OVERWEAVE_LABELS = (PROBE_LABEL, HOLD_LABEL, "io.overweave.anchor")
 PROJECT_LABEL, SERVICE_LABEL = "com.docker.compose.project", "com.docker.compose.service"
 MAX_POLICY_RULES, MAX_POLICY_BYTES = 10_000, 4 << 20
 

@@ -12,7 +12,7 @@ from overweave.core.findings import findings_to_refusals
 from overweave.core.model import Host
 from overweave.overlay.backend_removal import Removal
 from overweave.overlay.engines.images import forget_deployment
-from overweave.overlay.planning import anchor, network_in_use
+from overweave.overlay.planning import anchor, network_in_use, pins
 from overweave.overlay.planning.leaving import (
     LEAVE_REASON,
     list_reachable_addresses,
@@ -250,6 +250,7 @@ def _plan_host_teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step
     yield from (
         RemoveContainer(name, why, container.name) for container in anchor.find_anchors(fleet, host.engine)
     )
+    yield from pins.remove_holders(host, (fleet.network.name,), why)
     yield from remove_left_over_probes(host)
     if (network := host.network(fleet.network.name)) and network.routed:
         yield RemoveNetwork(name, why, network.name)
@@ -257,6 +258,7 @@ def _plan_host_teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step
         for further in _list_further_networks(host):
             anchors = anchor.find_anchors(fleet.with_network(further), host.engine)
             yield from (RemoveContainer(name, why, container.name) for container in anchors)
+            yield from pins.remove_holders(host, (further,), why)
             yield RemoveNetwork(name, why, further)
         for segment in agent.config.segments if agent.config else ():
             yield RemoveFile(name, why, f"{PROOF_RECORDS}/{segment.network}")

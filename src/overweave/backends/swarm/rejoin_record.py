@@ -10,9 +10,10 @@ from typing import Any
 from overweave.core.command import query_file
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
+from overweave.core.model import HOLD_LABEL
 from overweave.core.protocols import Reader
 from overweave.remote.facts.base.parsing import require_text, translate_parse_errors
-from overweave.remote.facts.docker.engine import MANAGED_LABELS, Engine
+from overweave.remote.facts.docker.engine import MANAGED_LABELS, Container, Engine
 from overweave.remote.facts.swarm.migration import parse_container
 from overweave.remote.facts.swarm.nodes import ACTIVE, Node
 from overweave.remote.facts.system.before import REJOIN_FILE
@@ -73,17 +74,20 @@ def read_rejoin_record(reader: Reader) -> RejoinRecord:
         )
 
 
+def list_returning_containers(engine: Engine) -> list[Container]:
+    """List the containers that get their addresses back in a rejoin: users' and holders that run."""
+    alive = (c for c in engine.containers if c.running or c.paused)
+    return [c for c in alive if HOLD_LABEL in c.labels or MANAGED_LABELS.isdisjoint(c.labels)]
+
+
 def gather_connections(reader: Reader, engine: Engine) -> EndpointConfigs:
     """Return the endpoint settings of the users' running containers on the swarm's networks. Stopped
     containers are skipped, because they find the networks again by name."""
     networks = {network.name for network in engine.networks if network.scope == "swarm"}
-    user_containers = (
-        c for c in engine.containers if (c.running or c.paused) and not MANAGED_LABELS & c.labels.keys()
-    )
     with translate_parse_errors("the engine's answer about its containers can't be read", "`docker inspect`"):
         connected = [
             parse_container(reader.engine.container(c.name), networks)
-            for c in user_containers
+            for c in list_returning_containers(engine)
             if networks & {*c.networks}
         ]
     return {

@@ -7,12 +7,12 @@ from enum import Enum
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.overlay.planning import anchor
-from overweave.remote.facts.docker.engine import MANAGED_LABELS, Engine
+from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
 
 from .nodes import find_former_nodes, is_removed_node, knows_a_manager
-from .rejoin_record import EndpointConfigs
+from .rejoin_record import EndpointConfigs, list_returning_containers
 
 INTERRUPTED = "a run that made it leave the swarm and join again was interrupted"
 REMOVED = "somebody has removed its node from the swarm"
@@ -120,9 +120,7 @@ def recover_attachments(
     recovered.
     """
     networks = {network.id: network.name for host in facts.hosts.values() for network in host.networks}
-    users = {
-        c.id: c for c in engine.containers if (c.running or c.paused) and not MANAGED_LABELS & c.labels.keys()
-    }
+    users = {c.id: c for c in list_returning_containers(engine)}
     attachments: dict[str, dict[str, dict[str, object]]] = {}
     for joined in swarm.contents.joined if swarm.contents else ():
         container, network = users.get(joined.container), networks.get(joined.network)

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from overweave.core.errors import Refused
 from overweave.core.grouping import group_by_key
-from overweave.core.model import PROBE_LABEL, SPEC_LABEL, Fleet
+from overweave.core.model import OWN_LABELS, Fleet
 from overweave.remote.facts.docker.engine import SWARM_TASK_LABEL
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -139,7 +139,7 @@ def _list_swarm_containers(host: HostFacts) -> list[str]:
     return [
         c.name
         for c in host.containers
-        if not {PROBE_LABEL, SPEC_LABEL} & c.labels.keys()
+        if not OWN_LABELS & c.labels.keys()
         and (c.running if SWARM_TASK_LABEL in c.labels else networks.intersection(c.networks))
     ]
 

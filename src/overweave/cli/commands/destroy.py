@@ -27,6 +27,8 @@ from overweave.networks.declared.plan import strip_listed_networks
 from overweave.overlay.bench.untune import plan_untuning
 from overweave.overlay.engines.restarts import describe_deleted
 from overweave.overlay.planning.network_in_use import describe_stranded
+from overweave.overlay.session import Session
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
 
 DESTROY_OPTIONS = HOSTS.plus("wait_lock", "network", "yes", "dry_run")
@@ -62,7 +64,7 @@ def destroy_overlay(c: FleetContext, options: Options = DESTROY_OPTIONS, dead: s
         start_run(c, options, progress, among=wanted) as run,
     ):
         session = run.session
-        make = partial(destroy.make_teardown_without, dead=gone)
+        make = partial(_plan_teardown, dead=gone)
         facts = destroy.gather_teardown_facts(session)
         plan = make(session, facts)
         plan = Plan(plan_untuning(session, session.fleet.names).stages + plan.stages)
@@ -85,6 +87,17 @@ def destroy_overlay(c: FleetContext, options: Options = DESTROY_OPTIONS, dead: s
                 f"what engines have written under docker/ stays in the Consul at {store.external_endpoint}: "
                 "others may use it"
             )
+
+
+def _plan_teardown(session: Session, facts: FleetFacts, dead: Sequence[Host]) -> Plan:
+    """Plan the teardown. The projects' addresses go first, while the hosts still have Python."""
+    plan = destroy.make_teardown_without(session, facts, dead)
+    if not (facts.placements or facts.books):
+        return plan
+    # Imported late: a fleet without projects does not wait for it.
+    from overweave.projects.hosts.addresses import plan_forgetting
+
+    return Plan(plan_forgetting(facts, facts.fleet.names, "its networks go").stages + plan.stages)
 
 
 def _resolve_dead_host(c: FleetContext, options: Options, name: str, progress: Progress) -> Host:

@@ -172,6 +172,7 @@ def remove_host(
             else membership.remove_live_host(session, name, confirm_and_untune, disconnect=disconnect)
         )
         result = replace(result, plan=Plan(untuning.stages + of_projects.stages + result.plan.stages))
+        run.update_translations(result.plan, without=name)
         done = f"{name} is out of the overlay" if result.plan else f"nothing to do: no host knows {name}"
         if any(other.manager for other in wanted.hosts):
             # Otherwise the next deployment demotes it.

@@ -23,6 +23,7 @@ from overweave.hosts.migrate.run import (
 from overweave.hosts.migrate.turn import MigrationTurn
 from overweave.hosts.projects import describe_interruption
 from overweave.overlay.session import Session
+from overweave.remote.steps import Plan
 
 from .overlay import end_with
 
@@ -92,6 +93,8 @@ def _migrate_hosts(run: TaskRun, target_backend: str) -> None:
             run.progress(turn.host, f"moving this host: {hosts.index(turn.host) + 1} of {len(hosts)}")
 
     matrix = apply_migration(run.session, moves, announce_turn)
+    if not (matrix and matrix.failed):
+        run.update_translations(Plan(tuple(stage for turn in moves.turns for stage in turn.plan.stages)))
     parts: list[RenderableType] = [text.render_proof(matrix)] if matrix else []
     if moves.turns:
         parts.append(Text(MOVED_MESSAGES[target_backend]))

@@ -111,6 +111,7 @@ def apply_networks(
             )
 
         outcome = apply_networks(run.session, replaces=replace, before=confirm_changes, selection=selection)
+        run.update_translations(outcome.first.plan)
         for matrix in outcome.proofs.values():
             run.print(text.render_proof(matrix))
         output_files.write_json(

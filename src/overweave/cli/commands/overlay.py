@@ -116,6 +116,7 @@ def deploy_overlay(
             prove_all=files.need_proof,
         )
         deployed, matrix = result.whole, result.whole.matrix
+        run.update_translations(deployed.plan)
         if result.proofs:
             run.print(summarize_proofs(result.proofs))
         extra_json = _deployment_to_json(run, result, projects) if options.json else {}
@@ -418,6 +419,7 @@ def change_network(
                 confirm(f"Network {wanted.name} is removed and made again with {wanted.subnet}.", yes=yes)
 
         deployed = deploy_all_networks(run.session, replace_network=True, before=confirm_replacement).whole
+        run.update_translations(deployed.plan)
         if deployed.matrix is None:
             run.print(f"nothing to do: network {wanted.name} is as wanted, and proven")
         else:

@@ -119,7 +119,9 @@ def replace_address(c: FleetContext, host: str, options: Options = CHANGING_NETW
         plan = plan_address_change(run.session, gather_facts(run.session), host)
         question = f"{host} leaves the swarm and joins it again: {REJOIN_COST}."
         if run.confirm_plan(plan, question, run.render_plan(plan), data.plan(plan)):
-            overlay.conclude_change(run, plan, apply_address_change(run.session, plan, host))
+            matrix = apply_address_change(run.session, plan, host)
+            run.update_translations(plan)
+            overlay.conclude_change(run, plan, matrix)
 
 
 def uses_swarm(c: FleetContext, inventory: str | None = None) -> bool:

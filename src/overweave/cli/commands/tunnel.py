@@ -59,6 +59,7 @@ def leave_tunnel(c: FleetContext, options: Options = CHANGING_NETWORK, batch: st
         ):
             before = asking(session, yes=options.yes, stderr=run.files.on_stdout)
             plan, matrix = move_out(session, facts, batches, before)
+            run.update_translations(plan)
             conclude(matrix, run.files, run.progress, changed=True, plan=data.plan(plan)["stages"])
 
 

@@ -84,6 +84,16 @@ class TaskRun:
         self.session.continue_with(replace(self.session.fleet, routed_feature=feature))
         return projects
 
+    def update_translations(self, plan: Plan, *, without: str = "") -> None:
+        """Tell the projects' clients the addresses that an applied plan may have changed. ``without`` is a
+        host that has left."""
+        session = self.session
+        if session.found.books and plan:
+            # Imported late: a fleet without projects does not wait for it.
+            from overweave.projects.hosts.addresses import update_translations
+
+            update_translations(session.with_fleet(session.fleet.only({*session.fleet.names} - {without})))
+
     def print_next_commands(self, projects: Sequence[ComposeProject]) -> None:
         """Print the commands that start the projects' services, unwrapped so that they can be pasted."""
         lines = Text("\n").join(render_next_commands(projects))

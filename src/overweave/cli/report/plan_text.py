@@ -11,7 +11,7 @@ from rich.text import Text
 
 from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.core.grouping import group_by_key
-from overweave.core.model import ANCHOR_PREFIX
+from overweave.core.model import IDLE_PREFIXES
 from overweave.core.wording import format_count, join_first_items
 from overweave.overlay.engines.restarts import describe_deleted
 from overweave.remote.steps import Plan, RestartEngine, Step, UpgradeEngine, WriteFile
@@ -118,7 +118,7 @@ def _render_plan_effects(result: Plan, *, brief: bool = False) -> Iterator[Text]
         (name, step.host)
         for step in result.steps
         for name in step.restarts
-        if name != "engine" and not name.startswith(ANCHOR_PREFIX)
+        if name != "engine" and not name.startswith(IDLE_PREFIXES)
     ]
     if list_docker_install_hosts(result.steps):
         yield Text("then: preflight of the new engines, and a second plan with the overlay", style="bold")

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from overweave.core.declared_networks import COMPOSE_LABEL, EXTERNAL_LABEL
 from overweave.core.model import Fleet
-from overweave.overlay.planning import anchor
+from overweave.overlay.planning import anchor, pins
 from overweave.overlay.planning.network import remove_left_over_probes
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
@@ -38,6 +38,8 @@ def plan_stop(site: MigrationState, name: str, backend: str, extra_steps: Iterab
     steps: list[Step] = [*remove_left_over_probes(host)]
     for container in (
         *anchor.find_listed_network_anchors(host),
+        # Every client restarts in its host's turn, and forgets the addresses that these hold.
+        *pins.find_holders(host),
         *anchor.find_anchors(site.fleet, host.engine),
     ):
         steps.append(RemoveContainer(name, f"its network goes with the {backend}", container.name))

@@ -9,7 +9,7 @@ from overweave.backends.cluster_store import drop_in
 from overweave.backends.cluster_store.teardown import remove_store
 from overweave.core.command import Secret
 from overweave.core.frozen import frozen
-from overweave.core.model import MANAGER_PORT, SPEC_LABEL, compute_spec_digest
+from overweave.core.model import HOLD_LABEL, MANAGER_PORT, SPEC_LABEL, compute_spec_digest
 from overweave.core.names import make_container_name
 from overweave.overlay.engines.images import plan_image_removal
 from overweave.overlay.planning import anchor
@@ -243,7 +243,10 @@ def list_address_holders(site: MigrationState) -> list[str]:
         container.name
         for host in site.facts.hosts.values()
         for container in host.containers
-        if container.name.startswith(f"{ADDRESS_HOLDER_PREFIX}-") and SPEC_LABEL in container.labels
+        if container.name.startswith(f"{ADDRESS_HOLDER_PREFIX}-")
+        and SPEC_LABEL in container.labels
+        # Those of `up` have such names, too.
+        and HOLD_LABEL not in container.labels
     ]
 
 

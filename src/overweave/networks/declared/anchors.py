@@ -10,7 +10,7 @@ from overweave.core.model import ANCHOR_LABEL, ANCHOR_PREFIX
 from overweave.overlay.engines.images import provide_images
 from overweave.overlay.engines.rolling_restart import plan_restarts
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.planning import anchor
+from overweave.overlay.planning import anchor, pins
 from overweave.overlay.planning.anchor import adapt_to_listed_network
 from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
@@ -53,14 +53,16 @@ def select_anchored_networks(
 def plan_anchor_removal(
     wanted: Mapping[str, WantedNetwork], networks: NetworkChanges, why: str
 ) -> Iterator[Step]:
-    """Yield the steps that remove Overweave's idle containers (anchors) from overlays that are being
-    replaced, no longer ``wanted``, or gone. ``why`` is the reason that the plan shows."""
+    """Yield the steps that remove Overweave's anchors from overlays that are being replaced, no longer
+    ``wanted``, or gone, and its holders from the networks that go. ``why`` is the plan's reason."""
     replaced = {step.name: step.why for step in networks.remove.values()}
     staying = select_anchored_networks(wanted, networks).keys() - replaced.keys() | networks.untouched
     for host in networks.facts.fleet.names:
         for container in anchor.find_listed_network_anchors(networks.facts.hosts[host]):
             if (network := container.labels[ANCHOR_LABEL]) not in staying:
                 yield RemoveContainer(host, replaced.get(network, why), container.name)
+        for network, reason in replaced.items():
+            yield from pins.remove_holders(networks.facts.hosts[host], (network,), reason)
 
 
 def plan_anchor_start(wanted: Mapping[str, WantedNetwork], networks: NetworkChanges) -> Iterator[Step]:
@@ -83,7 +85,7 @@ def plan_anchor_start(wanted: Mapping[str, WantedNetwork], networks: NetworkChan
         # was configured, which a fixed address needs.
         is_listed = not network.project and DECLARED_NETWORK_LABEL not in network.labels
         is_fixed = is_listed and backend_of(fleet).traits.needs_anchors
-        addresses = _iter_highest_free_addresses(network, networks.on_hosts) if is_fixed else iter(())
+        addresses = _iter_highest_free_addresses(network, networks) if is_fixed else iter(())
         is_recreated = is_created and not networks.per_host
         for step in anchor.plan_anchors(facts, already_removed=is_removed, network_recreated=is_recreated):
             if step.host in members:
@@ -95,15 +97,17 @@ def plan_anchor_start(wanted: Mapping[str, WantedNetwork], networks: NetworkChan
                 )
 
 
-def _iter_highest_free_addresses(
-    network: WantedNetwork, on_hosts: Mapping[str, HostNetworks]
-) -> Iterator[str]:
+def _iter_highest_free_addresses(network: WantedNetwork, networks: NetworkChanges) -> Iterator[str]:
     """Yield the free addresses of the network's listed subnets, the highest first.
 
     An engine would hand out the lowest addresses, which users like to fix for their own containers. It
     accepts a fixed address only in a subnet that was configured.
     """
-    taken = set(map(str, network.static_addresses))
+    on_hosts = networks.on_hosts
+    taken = {
+        *map(str, network.static_addresses),
+        *pins.collect_service_addresses(networks.facts, network.name),
+    }
     taken |= {address for _, address in _collect_endpoints(network.name, on_hosts)}
     for host in on_hosts.values():
         # A stopped container keeps its fixed address.

@@ -20,7 +20,7 @@ from overweave.core.model import Fleet
 from overweave.overlay.fleet_networks import find_outdated_networks
 from overweave.overlay.interface.backend import PerHostNetworks
 from overweave.overlay.interface.lookup import backend_of, find_data_path
-from overweave.overlay.planning import anchor
+from overweave.overlay.planning import anchor, pins
 from overweave.overlay.planning.network import build_existing_network_spec
 from overweave.overlay.planning.network_diff import AttributeDifference
 from overweave.overlay.planning.network_in_use import list_network_user_containers
@@ -212,9 +212,10 @@ class NetworkChanges:
         unmanaged_containers = []
         for name in [host] if fact.scope == "local" else self.on_hosts:
             recorded = self.facts.hosts[name].notes.connected.get(fact.name, {}) if reconnects else {}
-            anchors = {c.name for c in anchor.find_listed_network_anchors(self.facts.hosts[name])}
+            own = self.facts.hosts[name]
+            idle = {c.name for c in (*anchor.find_listed_network_anchors(own), *pins.find_holders(own))}
             for container in _iter_attached_containers(self.on_hosts[name], fact):
-                if container.name in anchors:
+                if container.name in idle:
                     continue
                 if (name, container.name) in listed_containers or recorded.get(
                     container.name

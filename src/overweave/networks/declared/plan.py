@@ -15,7 +15,7 @@ from overweave.core.declared_networks import (
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.planning import anchor
+from overweave.overlay.planning import anchor, pins
 from overweave.overlay.planning.network import remove_left_over_probes
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.docker.networks import HostNetworks
@@ -316,8 +316,9 @@ def strip_listed_networks(facts: FleetFacts) -> FleetFacts:
         if not isinstance(host.engine, Engine):
             return host
         unlisted_networks = tuple(n for n in host.engine.networks if DECLARED_NETWORK_LABEL not in n.labels)
-        listed_anchors = anchor.find_listed_network_anchors(host)
-        containers = tuple(c for c in host.containers if c not in listed_anchors)
+        listed = [n.name for n in host.engine.networks if DECLARED_NETWORK_LABEL in n.labels]
+        idle = (*anchor.find_listed_network_anchors(host), *pins.find_holders(host, listed))
+        containers = tuple(c for c in host.containers if c not in idle)
         return replace(host, engine=replace(host.engine, networks=unlisted_networks, containers=containers))
 
     return replace(facts, hosts={name: strip_host(host) for name, host in facts.hosts.items()})

@@ -13,6 +13,7 @@ from overweave.overlay.engines.restarts import list_user_containers
 from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.interface.lookup import backend_of, describe_control_plane
 from overweave.overlay.planning.network_in_use import list_network_user_containers
+from overweave.overlay.planning.pins import find_holders
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import Live
 from overweave.remote.steps.containers import RestartSidecar
@@ -44,7 +45,8 @@ def check_missing_networks(live: Live, places: Places) -> Iterator[Fault]:
         # Beside a routed network, nobody has asked the swarm for its networks.
         if live.records is None and live.facts.hosts[host].member.there:
             continue
-        for attachment in live_host.attachments or ():
+        holders = {holder.name for holder in find_holders(live.facts.hosts[host])}
+        for attachment in (a for a in live_host.attachments or () if a.container not in holders):
             if _may_be_started(attachment) and attachment.network not in existing:
                 make_finding = error if attachment.network_name in fleet_networks else warning
                 message = (

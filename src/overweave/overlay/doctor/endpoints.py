@@ -9,6 +9,7 @@ from overweave.core.findings import error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.overlay.fleet_networks import list_networks
+from overweave.overlay.planning import pins
 from overweave.overlay.probing.syn_verdicts import format_sorted_names
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker.attachments import Attachment, inspect_aliases
@@ -28,19 +29,20 @@ RETURNING_HOST_HINT = (
 
 
 def check_duplicate_addresses(live: Live, places: Places) -> Iterator[Fault]:
-    """Report containers that share an IP address, with repair steps that give them new ones. Containers
-    with a static address keep it; if there is none, the oldest container does."""
+    """Report containers that share an IP address, with repair steps that give them new ones. A user's
+    fixed address stays, else a pinned one, and else that of the oldest container."""
     for (_, address), holders in group_by_key((place.key, place) for place in places.live.values()).items():
         if len(holders) < 2 or not address:
             continue
         keeper, *others = sorted(
-            holders, key=lambda p: (not p.attachment.fixed, p.attachment.created, p.host)
+            holders, key=lambda p: (not p.attachment.fixed, has_pin(live, p), p.attachment.created, p.host)
         )
         holder_names = " and ".join(f"{p.attachment.container} on {p.host}" for p in (keeper, *others))
         message = f"{address} on {keeper.attachment.network_name} is the address of {holder_names}"
-        movable = [p for p in others if not p.attachment.fixed]
         reservation = plan_address_reservation(live, keeper.attachment.network, (address,), message)
-        steps = tuple(make_rejoin_step(p, message, reservation) for p in movable)
+        # Without the reservation, a pinned container would get the same address again.
+        movable = [p for p in others if not p.attachment.fixed or (reservation and has_pin(live, p))]
+        steps = tuple(make_rejoin_step(p, message, reservation, is_pinned=has_pin(live, p)) for p in movable)
         fix = (
             f"`overweave repair` gives {', '.join(p.attachment.container for p in movable)} another, after "
             "asking"
@@ -120,8 +122,16 @@ def plan_address_reservation(
     return None
 
 
+def has_pin(live: Live, place: ContainerPlace) -> bool:
+    """Return whether a container's fixed address is the choice of `up`, and not that of a user."""
+    found = place.attachment
+    return found.fixed and pins.is_pinned(
+        live.facts, place.host, found.container, found.network_name, found.address
+    )
+
+
 def make_rejoin_step(
-    place: ContainerPlace, why: str, reservation: HoldAddresses | None = None
+    place: ContainerPlace, why: str, reservation: HoldAddresses | None = None, *, is_pinned: bool = False
 ) -> RejoinNetwork:
     """Return the step that reconnects a container to its network, so that it gets a new address.
     ``reservation`` keeps the old address from being handed out again."""
@@ -134,6 +144,7 @@ def make_rejoin_step(
         attachment.network_name,
         reservation,
         endpoint=attachment.endpoint,
+        is_pinned=is_pinned,
     )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, Refused
-from overweave.core.model import ANCHOR_LABEL, OWN_LABELS, PROBE_LABEL
+from overweave.core.model import ANCHOR_LABEL, HOLD_LABEL, OWN_LABELS, PROBE_LABEL
 from overweave.overlay.engines import dead_engine
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker.attachments import Attachment
@@ -49,9 +49,11 @@ def check_no_attached_containers(users: Iterable[Attachment], name: str) -> list
 
 
 def remove_own_containers(host: HostFacts) -> list[RemoveContainer]:
-    """Return the steps that remove Overweave's own containers from a host: its idle anchors, and leftovers of
-    connectivity tests."""
-    overweave_containers = (c for c in host.containers if {ANCHOR_LABEL, PROBE_LABEL} & c.labels.keys())
+    """Return the steps that remove Overweave's own containers from a host: its anchors, its holders of
+    addresses, and leftovers of connectivity tests."""
+    overweave_containers = (
+        c for c in host.containers if {ANCHOR_LABEL, HOLD_LABEL, PROBE_LABEL} & c.labels.keys()
+    )
     return [RemoveContainer(host.name, LEAVE_REASON, c.name) for c in overweave_containers]
 
 

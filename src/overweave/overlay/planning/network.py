@@ -16,7 +16,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import RemoveContainer, RemoveNetwork
 
-from . import anchor
+from . import anchor, pins
 from .network_diff import ENGINE_ADDED_OPTIONS, diff_network
 
 LEFTOVER_PROBE_REASON = "a proof that was broken off left it"
@@ -194,12 +194,14 @@ def list_overlay_differences(facts: FleetFacts, network: NetworkFact) -> list[st
     return list(map(str, diff_network(spec, backend_of(facts.fleet).traits.scope, network, ignored)))
 
 
-def remove_anchors(facts: FleetFacts, why: str) -> list[RemoveContainer]:
-    """Return the steps that remove the idle anchor containers, which keep the hosts on the overlay."""
+def remove_anchors(facts: FleetFacts, why: str, *, keeps_holders: bool = False) -> list[RemoveContainer]:
+    """Return the steps that remove Overweave's idle containers from the overlay: the anchors, which keep the
+    hosts on it, and the holders of addresses."""
+    held = () if keeps_holders else (facts.fleet.network.name,)
     return [
         RemoveContainer(host.name, why, c.name)
         for host in facts.hosts.values()
-        for c in anchor.find_anchors(facts.fleet, host.engine)
+        for c in (*anchor.find_anchors(facts.fleet, host.engine), *pins.find_holders(host, held))
     ]
 
 

@@ -107,7 +107,10 @@ def start_engines(facts: FleetFacts) -> Plan:
 def remove_old_network(planner: Planner) -> Iterator[Stage]:
     """Plan to remove the network and its idle anchor containers, if it differs from the wanted one."""
     if planner.removals:
-        yield Stage("old anchors", tuple(remove_anchors(planner.facts, "its network is replaced")))
+        # The containers of a routed network move to its successor, and its holders with them.
+        moves = all(network.scope == "local" for network in planner.existing_networks().values())
+        removals = remove_anchors(planner.facts, "its network is replaced", keeps_holders=moves)
+        yield Stage("old anchors", tuple(removals))
         yield Stage("old network", tuple(planner.removals))
 
 

@@ -36,10 +36,12 @@ from overweave.remote.steps.endpoints import DetachContainer, ReattachContainer
 
 from .network import build_existing_network_spec, find_existing_overlay
 from .network_in_use import list_network_user_containers
+from .pins import find_holders, is_pinned
 
 REPLACEMENT_REASON = "its network is replaced"
 DEFAULT_OVERLAY_POOL = {"Subnet": "10.0.0.0/24"}
 """Has the size of the subnet that an engine chooses for an overlay."""
+ADDRESS_KEYS = ("IPv4Address", "IPv6Address")
 
 Place = tuple[str, str]
 """The names of a host and of a network there."""
@@ -51,6 +53,9 @@ def add_reconnections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
     if not (successors := _find_successors(facts, plan)):
         return plan
     detached = session.each(successors, lambda place: _plan_detaching(session, facts, plan, *place)).all()
+    needless: dict[Place, list[RemoveContainer]] = {}
+    for place, steps in detached.items():
+        detached[place], needless[place] = fit_pins(facts, successors[place], steps)
     raise_refusals(check_moves(facts, successors, [step for steps in detached.values() for step in steps]))
 
     def plan_reattaching(places: Sequence[Place]) -> list[Step]:
@@ -59,7 +64,8 @@ def add_reconnections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
 
     def expand_step(step: Step) -> list[Step]:
         if isinstance(step, RemoveNetwork):
-            return [*detached.get((step.host, step.name), []), step]
+            place = step.host, step.name
+            return [*needless.get(place, []), *detached.get(place, []), step]
         if isinstance(step, CreateNetwork) and step.spec["Driver"] != OVERLAY:
             return [step, *plan_reattaching([(step.host, step.name)])]
         return [step]
@@ -101,11 +107,7 @@ def _find_successors(facts: FleetFacts, plan: Plan) -> dict[Place, Mapping[str, 
 def _plan_detaching(
     session: Session, facts: FleetFacts, plan: Plan, host: str, network: str
 ) -> list[DetachContainer]:
-    """Plan to detach the containers which the plan leaves on a host's network. Raises `Refused`.
-
-    Containers with fixed addresses come last. Reattachment and rollback run in reverse order, so they get
-    their addresses back before Docker can give them to other containers.
-    """
+    """Plan to detach the containers which the plan leaves on a host's network. Raises `Refused`."""
     planned = [step for step in plan.steps if step.host == host]
     leaving = {step.name for step in planned if isinstance(step, RemoveContainer)}
     leaving |= {s.container for s in planned if isinstance(s, LeaveNetwork) and s.network_name == network}
@@ -125,7 +127,46 @@ def _plan_detaching(
             )
         settings = extract_endpoint_settings(endpoint, container.id)
         steps.append(DetachContainer(host, REPLACEMENT_REASON, name, network, settings))
-    return sorted(steps, key=lambda step: (bool(step.fixed_addresses), step.container))
+    return steps
+
+
+def fit_pins(
+    facts: FleetFacts, successor: Mapping[str, Any], steps: Sequence[DetachContainer]
+) -> tuple[list[DetachContainer], list[RemoveContainer]]:
+    """Return a host's steps without the pins that ``successor`` can't give, and the removals of the holders
+    of such addresses. Pure.
+
+    Containers with fixed addresses come last. Reattachment and rollback run in reverse order, so they get
+    their addresses back before Docker can give them to other containers.
+    """
+    moving, removals = [], []
+    for step in steps:
+        asked = step.settings.get("IPAMConfig", {})
+        if not is_pinned(facts, step.host, step.container, step.network, asked.get("IPv4Address", "")):
+            moving.append(step)
+            continue
+        kept = {key: asked[key] for key in ADDRESS_KEYS if asked.get(key) and _can_pin(successor, asked[key])}
+        if "IPv4Address" in kept:
+            moving.append(replace(step, pins=kept))
+        elif any(holder.name == step.container for holder in find_holders(facts.hosts[step.host])):
+            removals.append(RemoveContainer(step.host, "the new network lacks its address", step.container))
+        else:
+            moving.append(replace(step, pins={}))
+    moving.sort(key=lambda s: (bool(s.fixed_addresses), bool(s.settings.get("IPAMConfig")), s.container))
+    return moving, removals
+
+
+def _can_pin(spec: Mapping[str, Any], text: str) -> bool:
+    """Return whether a host may give this address to a container, on the network that ``spec`` creates."""
+    address = ip_address(text)
+    for pool in spec["IPAM"]["Config"]:
+        subnet = ip_network(pool["Subnet"])
+        # Outside a bridge's range are the blocks of other hosts.
+        own = subnet if spec["Driver"] == OVERLAY else ip_network(pool.get("IPRange") or subnet)
+        if address in own:
+            reserved = (pool.get("Gateway") or subnet[1], *pool.get("AuxiliaryAddresses", {}).values())
+            return address not in (subnet[0], subnet[-1], *map(ip_address, reserved))
+    return False
 
 
 def check_moves(

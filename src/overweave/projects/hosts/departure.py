@@ -13,6 +13,8 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, make_plan
 from overweave.remote.steps.context import StepContext
 
+from .addresses import plan_forgetting
+
 
 @frozen
 class RemoveSecrets(ProjectStep):
@@ -24,8 +26,8 @@ class RemoveSecrets(ProjectStep):
 
 
 def plan_departure(facts: FleetFacts, host: str) -> Plan:
-    """Take the host out of the placements, and the projects' files off it. A service with data stays placed
-    there, so that `up` does not start it empty elsewhere."""
+    """Take the host out of the placements, and the projects' files and addresses off it. A service with
+    data stays placed there, so that `up` does not start it empty elsewhere."""
     records, removals = [], []
     for name, placement in facts.placements.items():
         project, why = RemoteProject(name), f"{host} leaves"
@@ -49,4 +51,8 @@ def plan_departure(facts: FleetFacts, host: str) -> Plan:
         record = facts.hosts[host].projects.records.get(name)
         if record and (record["started"] or record["history"]["serial"] or not record["data"]):
             removals.append(RemoveSecrets(host, why, project))
-    return make_plan(Stage("placement", tuple(records)), Stage("projects", tuple(removals)))
+    return make_plan(
+        Stage("placement", tuple(records)),
+        *plan_forgetting(facts, [host], f"{host} leaves").stages,
+        Stage("projects", tuple(removals)),
+    )

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import KW_ONLY, field, replace
 from functools import cached_property
 
+from overweave.agent.model.addresses import Book, merge_books
 from overweave.agent.model.placement import Placement, make_empty_record
 from overweave.core.findings import Finding
 from overweave.core.former_fields import keep_former_fields
@@ -93,6 +94,13 @@ class FleetFacts(FactsWithParts):
             for project in sorted({project for records in found.values() for project in records})
         }
         return {project: placement for project, placement in placements.items() if placement["serial"]}
+
+    @cached_property
+    def books(self) -> Mapping[str, Book]:
+        """The addresses that belong to each project's services."""
+        copies = [host.projects.books for host in self.hosts.values()]
+        names = sorted({name for own in copies for name in own})
+        return {name: merge_books(own.get(name, {}) for own in copies) for name in names}
 
     @property
     def ipv4_addresses(self) -> set[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import field
 from ipaddress import IPv4Network
 from typing import Any
@@ -29,11 +29,13 @@ NOT_CONNECTED = "is not connected to"
 
 @frozen
 class ReconnectContainer(MoveStep):
-    """Connect a container to a network that it has lost, with the ``settings`` that it had there."""
+    """Connect a container to a network that it has lost, with the ``settings`` that it had there. If its
+    address ``is_pinned`` by `up` and can't be had, it gets another."""
 
     container: str
     network: str
     settings: Mapping[str, Any] = field(repr=False)
+    is_pinned: bool = field(default=False, repr=False)
 
     def __str__(self) -> str:
         return f"connect {self.container} to {self.network} again"
@@ -44,15 +46,17 @@ class ReconnectContainer(MoveStep):
         if call_ignoring_404(engine.container, self.container) is None:
             return
         try:
-            context.retry(
-                lambda: _ensure_connected(engine, self.network, self.container, self.settings),
-                also=NOT_FOUND_ERRORS,
+            _connect_or_unpin(
+                context,
+                self,
+                self.settings,
+                lambda settings: context.retry(
+                    lambda: _ensure_connected(engine, self.network, self.container, settings),
+                    also=NOT_FOUND_ERRORS,
+                ),
             )
         except EngineError as e:
-            settings_without_address = {
-                key: value for key, value in self.settings.items() if key != "IPAMConfig"
-            }
-            command = _format_connect_command(self.network, self.container, settings_without_address)
+            command = _format_connect_command(self.network, self.container, _drop_addresses(self.settings))
             e.hint = f"if its address is taken by now, {command} on the host gives it another"
             raise
 
@@ -77,19 +81,29 @@ class LeaveNetwork(Removal):
 @frozen
 class DetachContainer(HostStep):
     """Disconnect a container from a network that is about to be replaced. ``settings`` are the container's
-    present endpoint settings, kept for reconnecting it."""
+    present endpoint settings, kept for reconnecting it.
+
+    ``pins`` is None unless `up` has chosen the container's addresses. It is then the part of their
+    ``IPAMConfig`` that the new network allows.
+    """
 
     container: str
     network: str
     settings: Mapping[str, Any] = field(repr=False)
+    pins: Mapping[str, Any] | None = field(default=None, repr=False)
 
     def __str__(self) -> str:
         return f"disconnect {self.container} from {self.network} for a moment"
 
     @property
+    def next_settings(self) -> Mapping[str, Any]:
+        """The endpoint settings for the new network."""
+        return self.settings if self.pins is None else {**self.settings, "IPAMConfig": self.pins}
+
+    @property
     def fixed_addresses(self) -> list[str]:
-        """The addresses that the user has chosen for the container."""
-        chosen = self.settings.get("IPAMConfig", {})
+        """The addresses that the container asks for on the new network."""
+        chosen = self.next_settings.get("IPAMConfig", {})
         return [address for version in (4, 6) if (address := chosen.get(f"IPv{version}Address"))]
 
     def run(self, context: StepContext) -> None:
@@ -132,7 +146,12 @@ class ReattachContainer(HostStep):
         """The `ReconnectContainer` step that does the work, with the detached container's former settings."""
         detach_step = self.detached
         return ReconnectContainer(
-            self.host, self.why, detach_step.container, detach_step.network, detach_step.settings
+            self.host,
+            self.why,
+            detach_step.container,
+            detach_step.network,
+            detach_step.next_settings,
+            bool(detach_step.pins),
         )
 
     def run(self, context: StepContext) -> None:
@@ -238,6 +257,7 @@ class RejoinNetwork(HostStep):
       which Docker would hand out next although a second container still uses it.
     - ``endpoint``: the container's expected endpoint ID. If the actual ID differs, the container was
       already reconnected, and nothing is done. "" skips this check.
+    - ``is_pinned``: `up` has chosen its address. It gets that one again if it is free, and else another.
     """
 
     container: str
@@ -245,6 +265,7 @@ class RejoinNetwork(HostStep):
     network_name: str
     keep: HoldAddresses | None = None
     endpoint: str = ""
+    is_pinned: bool = field(default=False, repr=False)
 
     def __str__(self) -> str:
         return f"reconnect {self.container} to network {self.network_name} with another address"
@@ -270,7 +291,14 @@ class RejoinNetwork(HostStep):
         settings = extract_endpoint_settings(endpoint or {}, str(container["Id"]))
 
         def connect_with_retry() -> None:
-            context.retry(lambda: _ensure_connected(engine, self.network, self.container, settings))
+            _connect_or_unpin(
+                context,
+                self,
+                settings,
+                lambda tried: context.retry(
+                    lambda: _ensure_connected(engine, self.network, self.container, tried)
+                ),
+            )
 
         reserve_error: OverweaveError | None = None
         try:
@@ -296,6 +324,26 @@ class RejoinNetwork(HostStep):
             raise reserve_error
 
     undo = no_undo("it connects the container again even if it fails, unless the run is killed")
+
+
+def _connect_or_unpin(
+    context: StepContext,
+    step: ReconnectContainer | RejoinNetwork,
+    settings: Mapping[str, Any],
+    connect: Callable[[Mapping[str, Any]], object],
+) -> None:
+    """Connect a step's container. If the engine refuses its pinned address, let the engine choose one."""
+    try:
+        connect(settings)
+    except EngineError as e:
+        if not step.is_pinned:
+            raise
+        connect(_drop_addresses(settings))
+        context.progress(step.host, f"warning: {step.container} has another address now: {e.message}")
+
+
+def _drop_addresses(settings: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in settings.items() if key != "IPAMConfig"}
 
 
 def _ensure_connected(engine: Engine, network: str, container: str, settings: Mapping[str, Any]) -> None:

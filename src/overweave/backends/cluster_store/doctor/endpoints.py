@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
 from overweave.core.findings import error, note
-from overweave.overlay.doctor.endpoints import RETURNING_HOST_HINT, make_rejoin_step
+from overweave.overlay.doctor.endpoints import RETURNING_HOST_HINT, has_pin, make_rejoin_step
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.remote.facts.live import Live
@@ -82,8 +82,10 @@ def check_unrecorded_endpoints(live: Live, places: Places) -> Iterator[Fault]:
         )
         matters = "other hosts don't know its name, and its address may be given away (moby#18841)"
         fix = "`overweave repair` joins it to the network again, after asking"
-        remedies = () if attachment.fixed else (make_rejoin_step(place, seen),)
-        if attachment.fixed:
+        is_pinned = has_pin(live, place)
+        is_users = attachment.fixed and not is_pinned
+        remedies = () if is_users else (make_rejoin_step(place, seen, is_pinned=is_pinned),)
+        if is_users:
             fix = "it has a fixed address: disconnect it by hand, and connect it again"
         yield Fault(error("endpoints.unrecorded", seen, matters=matters, fix=fix, host=place.host), remedies)
 

@@ -16,7 +16,7 @@ from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from overweave.core.command import query_script
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
-from overweave.core.model import PROBE_LABEL, SPEC_LABEL, VXLAN_PORT
+from overweave.core.model import OWN_LABELS, VXLAN_PORT
 from overweave.core.protocols import Json, Reader, call_ignoring_404
 from overweave.remote.facts.base.parsing import (
     get_nested,
@@ -176,7 +176,7 @@ def parse_overlay_connections(
             aliases=require_texts(endpoint.get("Aliases")),
             anonymous=id_ in anonymous_ids,
             created=created if TIMESTAMP_PATTERN.fullmatch(created := get_text_at(raw, "Created")) else "",
-            ours=bool({PROBE_LABEL, SPEC_LABEL} & labels.keys()),
+            ours=bool(OWN_LABELS & labels.keys()),
             outside=f"gateway_{sandbox[:12]}" in egress_gateways,
             networks=len(networks),
         )

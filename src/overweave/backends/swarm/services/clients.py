@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Collection, Iterator, Mapping
 from secrets import token_hex
 
-from overweave.core.model import PROBE_LABEL
+from overweave.core.model import HOLD_LABEL, PROBE_LABEL
 from overweave.core.protocols import call_ignoring_404
 from overweave.core.waiting import holds_within
 from overweave.overlay.engines.images import make_image_step
@@ -80,7 +80,9 @@ def _find_existing_clients(
         # The oldest first: it is the least likely to end meanwhile.
         for container in reversed(site.facts.hosts[host].containers):
             is_usable = (
-                container.running and network in container.networks and PROBE_LABEL not in container.labels
+                container.running
+                and network in container.networks
+                and {PROBE_LABEL, HOLD_LABEL}.isdisjoint(container.labels)
             )
             if is_usable and (namespace := _find_container_netns(session, host, container.name, network_id)):
                 return namespace

@@ -8,7 +8,7 @@ from rich.text import Text
 from rich.tree import Tree
 
 from overweave.cli.execution.options import VERBOSITY, Verbosity
-from overweave.core.model import ANCHOR_PREFIX
+from overweave.core.model import IDLE_PREFIXES
 from overweave.core.wording import format_count
 from overweave.networks.model import (
     Device,
@@ -93,7 +93,7 @@ class HostTreeRenderer:
 
     def _is_shown(self, endpoint: TreeEndpoint) -> bool:
         """Return whether to draw an endpoint. An anchor's is drawn only if something is wrong with it."""
-        if not (hides_anchors() and endpoint.holder.startswith(ANCHOR_PREFIX)):
+        if not (hides_anchors() and endpoint.holder.startswith(IDLE_PREFIXES)):
             return True
         sandbox = self._host.find_sandbox(endpoint.sandbox)
         return bool(endpoint.wrong or (sandbox and (sandbox.wrong or sandbox.members[1:])))

@@ -13,7 +13,7 @@ from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, parse_docker_v
 from overweave.core.errors import EngineError, EngineSilent
 from overweave.core.frozen import frozen
 from overweave.core.image_names import normalise_image_name
-from overweave.core.model import ETCD, PROBE_LABEL, ROUTED_LABEL, SPEC_LABEL
+from overweave.core.model import ETCD, OWN_LABELS, ROUTED_LABEL
 from overweave.core.protocols import EngineReader, Json, Reader, call_ignoring_404
 from overweave.core.render import read_bundled_script
 from overweave.remote.facts.base.absent import Absent
@@ -35,7 +35,7 @@ from .containers import pick_primary_name
 from .docker_unit import query_engine_process
 from .other_engine import parse_other_engine
 
-MANAGED_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL, SWARM_TASK_LABEL})
+MANAGED_LABELS = OWN_LABELS | {SWARM_TASK_LABEL}
 """The labels of containers that no user started."""
 DATA_FOLDERS = ("/var/lib/", "/data", "/bitnami")
 SUPPORTED_STORES_QUERY = query_script(

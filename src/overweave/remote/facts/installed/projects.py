@@ -6,6 +6,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import field
 
+from overweave.agent.model.addresses import BOOK_SUFFIX, Book, parse_book
 from overweave.agent.model.placement import (
     DRAIN_FILE,
     STATE_FOLDER,
@@ -23,7 +24,7 @@ from overweave.remote.facts.base.question import define_question
 
 RECORDS_SCRIPT = """\
 cd "$1" 2> /dev/null || exit 0
-for file in *.json; do
+for file in *.json *"$2"; do
   [ ! -f "$file" ] || { printf '%s ' "${file%.json}" && tr '\\r\\n' '  ' < "./$file"; echo; }
 done
 """
@@ -32,24 +33,31 @@ done
 
 @frozen
 class ProjectFacts:
-    """``unreadable`` has the projects whose records are damaged, or those of a newer Overweave."""
+    """``unreadable`` has the projects whose records are damaged, or those of a newer Overweave. ``books``
+    has the addresses of each project's services."""
 
     records: Mapping[str, ProjectRecord] = field(default_factory=dict, repr=False)
     unreadable: tuple[str, ...] = ()
     drain: Drain | None = None
+    books: Mapping[str, Book] = field(default_factory=dict, repr=False)
 
 
-@define_question(query_script(RECORDS_SCRIPT, STATE_FOLDER), query_file('cat "$1"', DRAIN_FILE))
+@define_question(query_script(RECORDS_SCRIPT, STATE_FOLDER, BOOK_SUFFIX), query_file('cat "$1"', DRAIN_FILE))
 def question(listed: CommandResult, drain: CommandResult) -> ProjectFacts:
-    records, unreadable = {}, []
+    records, unreadable, books = {}, [], {}
     for name, _, text in (line.partition(" ") for line in listed.stdout.split("\n") if line):
+        if name.endswith(BOOK_SUFFIX):
+            books[name.removesuffix(BOOK_SUFFIX)] = parse_book(text)
+            continue
         try:
             record = complete_record(json.loads(text))
             merge_placements({"": record})
             records[name] = record
         except PARSE_ERRORS:
             unreadable.append(name)
-    return ProjectFacts(records, tuple(unreadable), parse_drain(drain.stdout) if drain.stdout else None)
+    return ProjectFacts(
+        records, tuple(unreadable), parse_drain(drain.stdout) if drain.stdout else None, books
+    )
 
 
 def merge_placements(records: Mapping[str, ProjectRecord]) -> Placement:

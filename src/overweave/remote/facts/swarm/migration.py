@@ -15,7 +15,7 @@ from typing import Any
 from overweave.core.command import query_file
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.core.model import PROBE_LABEL, SPEC_LABEL
+from overweave.core.model import OWN_LABELS
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Json, Reader
 from overweave.remote.facts.base.parsing import (
@@ -31,7 +31,6 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.system.before import MIGRATION_FILE
 
 RECORD_QUERY = query_file('cat "$1"', MIGRATION_FILE)
-OVERWEAVE_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL})
 
 
 @frozen
@@ -160,7 +159,7 @@ def gather_migration(reader: Reader, host: HostFacts) -> MigrationFacts:
         container_names = [
             c.name
             for c in engine.containers
-            if not OVERWEAVE_LABELS & c.labels.keys()
+            if not OWN_LABELS & c.labels.keys()
             and (c.name in attached or c.running or (record is not None and c.name in record.containers))
         ]
         containers = {

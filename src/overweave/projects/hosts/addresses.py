@@ -1,0 +1,61 @@
+"""What the tasks for networks and hosts do about the addresses that the projects' clients may remember."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from overweave.agent.addresses.requests import forget_addresses
+from overweave.core.frozen import frozen
+from overweave.overlay.changes import apply_plan
+from overweave.overlay.interface.lookup import backend_of, find_data_path
+from overweave.overlay.planning.anchor import find_anchors
+from overweave.overlay.session import Session
+from overweave.projects.addresses.decisions import AddressScope
+from overweave.projects.addresses.steps import TranslateAddresses
+from overweave.projects.steps.base import ProjectStep
+from overweave.projects.survey.remote import RemoteProject
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.steps import Plan, Stage, make_plan
+from overweave.remote.steps.context import StepContext
+
+
+@frozen
+class ForgetAddresses(ProjectStep):
+    def __str__(self) -> str:
+        return f"remove the record and the translations of the addresses of {self.project.name}"
+
+    def run(self, context: StepContext) -> None:
+        self._call(context, forget_addresses)
+
+
+def plan_forgetting(facts: FleetFacts, hosts: Iterable[str], why: str) -> Plan:
+    """Plan to remove the projects' books, translations and holders from hosts that leave the network. Pure.
+
+    A host without a book may have clients, too, so only the lack of its anchor shows that it is done.
+    """
+    projects, steps = _list_own_projects(facts), []
+    for host in (facts.hosts[name] for name in hosts):
+        if host.running and not host.python.missing:
+            is_member = bool(find_anchors(facts.fleet, host.engine))
+            names = (name for name in projects if is_member or name in host.projects.books)
+            steps += [ForgetAddresses(host.name, why, RemoteProject(name)) for name in names]
+    return make_plan(Stage("addresses", tuple(steps)))
+
+
+def _list_own_projects(facts: FleetFacts) -> list[str]:
+    """List the projects, except for those of another fleet: a routed one and a swarm can share hosts."""
+    kind = backend_of(facts.fleet).data_path.kind
+    spanning = (network for host in facts.hosts.values() for network in host.networks if network.spans_hosts)
+    foreign = {network.name for network in spanning if find_data_path(network).kind != kind}
+    names = sorted({*facts.placements, *facts.books})
+    return [name for name in names if foreign.isdisjoint(facts.books.get(name, ()))]
+
+
+def update_translations(session: Session) -> None:
+    """Bring the books, translations and holders of all projects in line with their containers."""
+    scope, host = AddressScope(has_all_hosts=not session.not_asked), session.fleet.names[0]
+    steps = (
+        TranslateAddresses(host, "containers may have other addresses now", RemoteProject(name), scope)
+        for name in session.found.books
+    )
+    apply_plan(session, make_plan(Stage("addresses", tuple(steps))))
