@@ -26,6 +26,7 @@ nav:
       - change.md
       - images.md
   - Release and go back: releases.md
+  - Addresses belong to services: addresses.md
   - Data: data.md
   - Hosts:
       - hosts.md

@@ -49,7 +49,7 @@ services:
   admin: {{<<: *server, environment: {{TEXT: "admin-${{ADMIN}}"}}}}
 """
 SITE = SERVERS + PROXY.replace("DEPENDS", "depends_on: [web, admin]")
-VISIT = "while [ -e /tmp/visiting ]; do timeout 3 wget -qO- 127.0.0.1 || echo lost; sleep 0.1; done > /tmp/answers"
+VISIT = "while [ -e /tmp/stay ]; do timeout 3 wget -qO- 127.0.0.1 || echo lost; sleep 0.1; done > /tmp/seen"
 
 
 class Site(Project):
@@ -97,10 +97,10 @@ class Site(Project):
     @contextmanager
     def count_answers(self):
         """Keep a visitor calling, and yield a counter that gets the answers at the end."""
-        self.in_proxy("touch /tmp/visiting")
+        self.in_proxy("touch /tmp/stay")
         self.in_proxy(VISIT, "--detach")
         yield (answers := Counter())
-        answers.update(self.in_proxy("rm /tmp/visiting; cat /tmp/answers").split())
+        answers.update(self.in_proxy("rm /tmp/stay; cat /tmp/seen").split())
 
 
 @pytest.fixture
