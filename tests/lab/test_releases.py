@@ -49,10 +49,6 @@ def test_update_broken_release_and_rollback_lose_no_request(tmp_path, backend, r
             assert "site is back at release 2" in said
             assert list_releases(site) == (2, {1: {"proxy": "new", "web": "new"}, 2: {"web": "image"}})
             assert "undoes no migration" in roll_back(site).ok().out
-        if backend == "swarm":
-            del counts[
-                "first address"
-            ]  # A swarm gives out the address of a container that is still starting.
         assert {way: {*answers} for way, answers in counts.items()} == {way: {"one", "two"} for way in counts}
         assert (
             site.on(2, "docker compose exec -T web cat /www/index.html; docker images -qf dangling=true")

@@ -9,6 +9,7 @@ from tests.harness import ci_list
 
 ROOT = Path(__file__).parents[2]
 EMERGENCIES = "emergencies rollback_drain_and_fail_over_keep_one_database_with_all_its_rows"
+STOCK_NGINX = "addresses stock_nginx_loses_no_request_in_updates_and_reaches_no_other_service[swarm]"
 CLAIMS = {
     "tests it between every two hosts": (
         "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]"
@@ -47,11 +48,10 @@ CLAIMS = {
     "--open-firewall` to `up`": (
         "open_firewall firewall_opens_only_for_fleet_hosts_and_destroy_restores_rules[docker28]"
     ),
-    "starts a healthy new container before it stops the old one": (
-        "releases update_broken_release_and_rollback_lose_no_request[routed-1-2]"
-    ),
-    "[undoes a release]": "releases update_broken_release_and_rollback_lose_no_request[routed-1-2]",
-    "returns to the one before": "releases update_broken_release_and_rollback_lose_no_request[routed-1-2]",
+    "starts a healthy new container before it stops the old one": STOCK_NGINX,
+    "[undoes a release]": STOCK_NGINX,
+    "returns to the one before": STOCK_NGINX,
+    "[A stock nginx keeps working]": STOCK_NGINX,
     "destroys nothing that it did not write": (
         "up running_project_is_adopted_and_moves_with_its_data[26-swarm]"
     ),

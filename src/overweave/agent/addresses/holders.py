@@ -17,8 +17,9 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 
-def hold_addresses(project: HostProject, entries: Sequence[Any], held: Mapping[str, Sequence[Pin]]) -> None:
-    """Run holders for exactly these addresses of a project, by network. ``entries`` are all containers."""
+def hold_addresses(project: HostProject, held: Mapping[str, Sequence[Pin]]) -> None:
+    """Run holders for exactly these addresses of a project, by network."""
+    entries = project.engine.get("/containers/json?all=1")
     wanted = {
         f"{HOLD_PREFIX}{network}-{pin['address']}": (network, pin)
         for network in held

@@ -20,7 +20,6 @@ from overweave.agent.model.addresses import (
     Book,
     Endpoint,
     HostNetwork,
-    Pin,
     Target,
     Translation,
     can_pin,
@@ -32,13 +31,13 @@ from overweave.agent.model.addresses import (
 from overweave.agent.model.placement import STATE_FOLDER, locate_record
 from overweave.agent.project.frames import NOTE, send_frame
 from overweave.agent.project.project import HostProject, write_durably
-from overweave.agent.project.state import get_label, get_name, parse_time, read_records
+from overweave.agent.project.state import STOPPED, get_label, get_name, parse_time, read_records
 from overweave.agent.runtime.serving import Withdrawals
 
 from .holders import hold_addresses
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Sequence
+    from collections.abc import Collection, Iterator, Mapping
 
 OWN_NETWORK_STACKS = ("runsc", "gvisor", "kata")
 """Runtimes whose containers' packets don't pass the rules of their namespace."""
@@ -80,17 +79,29 @@ class _Containers:
         with enter_namespace(f"/proc/{details['State']['Pid'] if details else 0}/ns/net"):
             yield
 
-    def describe_network(self, network: Any) -> HostNetwork:
+    def describe_network(self, network: Any, books: Mapping[str, Book]) -> HostNetwork:
+        """Return a network with its containers. One that is just being pinned is on no network for a moment,
+        so the stopped ones of all services that have addresses there count, too."""
         described, name = read_network(network), network["Name"]
+        leased = {
+            (project, lease["service"])
+            for project, book in books.items()
+            for lease in book.get(name, {}).values()
+            if not lease["is_idle"]
+        }
         described["endpoints"] = [
             self._describe_endpoint(entry, name, is_overlay=described["is_overlay"])
             for entry in self.entries
             if name in list_endpoints(entry)
+            or (
+                entry["State"] in STOPPED
+                and (get_label(entry, "project"), get_label(entry, "service")) in leased
+            )
         ]
         return described
 
     def _describe_endpoint(self, entry: Any, network: str, *, is_overlay: bool) -> Endpoint:
-        endpoint, labels = list_endpoints(entry)[network], entry.get("Labels") or {}
+        endpoint, labels = list_endpoints(entry).get(network, {}), entry.get("Labels") or {}
         asked, is_service = endpoint.get("IPAMConfig") or {}, get_label(entry, "oneoff") == "False"
         # After a power loss, a stopped container still shows what it had.
         assigned = endpoint if entry["State"] in ("running", "paused") else {}
@@ -127,7 +138,9 @@ def survey_addresses(project: HostProject, networks: Collection[str] = ()) -> Ad
     names = {*networks, *(name for key in records for name in books.get(key, ()))}
     for entry in (entry for entry in containers.entries if get_label(entry, "project") in records):
         names.update(list_endpoints(entry))
-    described = {name: containers.describe_network(known[name]) for name in sorted(names & known.keys())}
+    described = {
+        name: containers.describe_network(known[name], books) for name in sorted(names & known.keys())
+    }
     survey = AddressSurvey(networks=described, books=books, records=records, tables={}, unprotected={})
     for key in compose_tables(project.name, {}, described):
         runtime = containers.inspect(key)["HostConfig"].get("Runtime") or ""
@@ -149,21 +162,19 @@ def write_addresses(
     book: Book,
     networks: Collection[str],
     translations: Mapping[str, Mapping[str, Translation]],
-    held: Mapping[str, Sequence[Pin]],
     seconds: float,
 ) -> None:
     """Save a project's book, and give the clients on the networks its translations, of which some expire
-    after so many seconds. ``held`` has the addresses that this host keeps from Docker, by network."""
+    after so many seconds."""
     if book and os.path.exists(locate_record(project.name)):
         if book != read_books().get(project.name):
             write_durably(locate_book(project.name), book)
     else:
         _remove_book(project.name)
     known, containers = list_fleet_networks(project), _Containers(project)
-    described = {name: containers.describe_network(known[name]) for name in networks if name in known}
+    described = {name: containers.describe_network(known[name], {}) for name in networks if name in known}
     for key, table in compose_tables(project.name, translations, described).items():
         _write_table(containers, key, project.name, table, seconds)
-    hold_addresses(project, containers.entries, held)
 
 
 def _write_table(
@@ -192,7 +203,7 @@ def forget_addresses(project: HostProject) -> None:
         with contextlib.suppress(OSError), containers.enter(entry["Id"]):
             for name in [project.name] if project.name else read_translations():
                 write_translations(name, {}, 0)
-    hold_addresses(project, containers.entries, {})
+    hold_addresses(project, {})
     for name in [project.name] if project.name else read_books():
         _remove_book(name)
 

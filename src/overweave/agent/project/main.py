@@ -10,6 +10,7 @@ import json
 import os
 from typing import Any
 
+from overweave.agent.addresses.holders import hold_addresses
 from overweave.agent.addresses.requests import forget_addresses, survey_addresses, write_addresses
 
 from .console import attach_docker
@@ -36,6 +37,7 @@ from .waiting import await_services
 
 UNLOCKED: tuple[Any, ...] = (
     survey_addresses,
+    hold_addresses,
     write_addresses,
     forget_addresses,
     attach_docker,

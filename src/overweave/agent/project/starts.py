@@ -10,7 +10,7 @@ from overweave.agent.runtime.serving import hide_containers
 
 from .frames import Failure
 from .project import HostProject, run_program
-from .state import get_label, get_name
+from .state import STOPPED, get_label, get_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
 SLOW_SECONDS = 2
 """When Compose has waited so long for some container to stop, the other services go on without it."""
 HIDING_SECONDS = 120
-STOPPED = ("created", "exited")
 
 
 class Starter:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 LABEL = "com.docker.compose."
 MAX_JOB_SECONDS = 600
+STOPPED = ("created", "exited")
 
 
 def read_record(project: str) -> ProjectRecord | None:

@@ -77,12 +77,11 @@ class AddressDecisions:
                 self.held[host].setdefault(name, []).append(pin)
 
     def list_outdated_hosts(self) -> list[str]:
-        """Return the hosts on which anything differs from the decisions."""
+        """Return the hosts whose book or translations differ from the decisions."""
         return [
             host
             for host in self.fleet.surveys
             if self._lacks_book(host)
-            or self.has_other_holders(host)
             or any(present != wanted for _, present, wanted in self._iter_tables(host))
         ]
 
@@ -96,14 +95,15 @@ class AddressDecisions:
         has_record = self.project in survey["records"] and survey["records"][self.project]["host"]
         return bool(has_record) and survey["books"].get(self.project, {}) != self.book
 
-    def has_other_holders(self, host: str) -> bool:
+    def has_other_holders(self, host: str, *, retries: bool = True) -> bool:
+        """Return whether a host has a holder too many or too few. With ``retries``, a stopped one is none."""
         present = {
-            (name, endpoint["address"], endpoint["state"])
+            (name, endpoint["address"], endpoint["state"] == "running" or not retries)
             for name, network in self.fleet.surveys[host]["networks"].items()
             for endpoint in network["endpoints"]
             if endpoint["holds_for"] == self.project
         }
-        wanted = {(name, pin["address"], "running") for name, pins in self.held[host].items() for pin in pins}
+        wanted = {(name, pin["address"], True) for name, pins in self.held[host].items() for pin in pins}
         return present != wanted
 
     def _iter_tables(self, host: str) -> Iterator[tuple[str, Mapping[str, Target], Mapping[str, Target]]]:

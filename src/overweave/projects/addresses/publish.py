@@ -8,6 +8,7 @@ import time
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
+from overweave.agent.addresses.holders import hold_addresses
 from overweave.agent.addresses.requests import survey_addresses, write_addresses
 from overweave.agent.model.addresses import AddressSurvey, Grants, Question, make_empty_survey
 from overweave.projects.survey.remote import NoPython, RemoteProject
@@ -71,10 +72,13 @@ def _publish(
             book=decided.book,
             networks=[*fleet.networks],
             translations=decided.translations,
-            held=decided.held[host],
             seconds=scope.seconds + SPARE_SECONDS,
         )
 
+    # First, since a translation would cut off the container that gets an unheld address. A holder that has
+    # failed may have taken long, and is not tried again in the middle of an update.
+    holding = [host for host in fleet.surveys if decided.has_other_holders(host, retries=not questions)]
+    context.each(holding, lambda host: project.call(context, host, hold_addresses, decided.held[host]))
     context.each(decided.list_outdated_hosts(), write_to_host)
     return decided.grants
 

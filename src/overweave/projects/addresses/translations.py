@@ -31,11 +31,19 @@ def translate_addresses(leases: Leases, *, hides: bool) -> dict[str, Translation
         idle = sorted(_iter_idle(leases, service), key=lambda pin: -leases.leases[pin["address"]]["changed"])
         for pin, target in zip(idle, cycle(targets)):
             is_vacant = pin["address"] not in leases.occupants
-            translations |= _translate(pin, target, service, is_vacant=is_vacant, expires=False)
+            # One that Docker has chosen can get its holder only when its container has gone.
+            expires = (
+                not is_vacant and not leases.leases[pin["address"]]["is_pin"] and _is_leaving(leases, pin)
+            )
+            translations |= _translate(pin, target, service, is_vacant=is_vacant, expires=expires)
         hidden = [found for found in resting.values() if serving and (hides or found.endpoint["is_hidden"])]
         for found, target in zip(hidden, cycle(targets)):
             translations |= _translate(_get_pin(found), target, service, is_vacant=False, expires=True)
     return translations
+
+
+def _is_leaving(leases: Leases, pin: Pin) -> bool:
+    return any(found.endpoint["is_hidden"] for found in leases.occupants[pin["address"]])
 
 
 def _is_serving(found: Attached) -> bool:
