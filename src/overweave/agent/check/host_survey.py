@@ -154,7 +154,7 @@ class HostSurveyor:
             ranges = [ip_network(subnet, False) for subnet in subnets if ":" not in subnet]
             size = sum(part.num_addresses - RESERVED_ADDRESSES for part in ranges)
             if 0 < size <= MAX_COUNTED_POOL:
-                addresses = self._get_cached(f"/networks/{network_id}?verbose=true", _list_used_addresses)
+                addresses = self._get_cached(f"/networks/{network_id}?verbose=true", list_used_addresses)
                 # A fixed address outside the range takes nothing from it.
                 used = sum(ip_address(address) in part for address in addresses for part in ranges)
                 yield PoolUse(network["Name"], used, size)
@@ -176,7 +176,7 @@ def _find_start_error(container: Any) -> str:
     return str(container["State"]["Error"]) if restarts else ""
 
 
-def _list_used_addresses(network: Any) -> list[str]:
+def list_used_addresses(network: Any) -> list[str]:
     """List the distinct addresses of containers, Swarm tasks and services in a network's inspect data."""
     services = (network.get("Services") or {}).values()
     addresses = {

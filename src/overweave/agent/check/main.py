@@ -12,12 +12,15 @@ from typing import Any
 
 from overweave.agent.linux.namespaces import HOST_NAMESPACE, enter_namespace
 from overweave.agent.model.records import (
+    PEERS,
+    Call,
     Hop,
     Listing,
     LookupTrace,
     ProbeSettings,
     Result,
     Route,
+    decode_records,
     encode_json_word,
     load_json_text,
 )
@@ -27,6 +30,7 @@ from overweave.agent.probe.syn import open_syn_watcher
 from overweave.agent.runtime.engine import EngineError
 from overweave.agent.runtime.protocol import report
 
+from .calls import CallReader
 from .lookup_trace import trace_lookup
 from .namespace_state import NamespaceWatch
 from .rounds import RoundRunner
@@ -44,8 +48,8 @@ class CheckRequestHandler:
     """The handler of a check's requests on one host. Each request names the method to call."""
 
     def start(self, settings: Any, label: str, kinds: list[str]) -> object:
-        """Begin a connectivity check by inspecting the host's containers. Return their `Listing`, and what
-        will not be probed, with the reasons.
+        """Begin a connectivity check by inspecting the host's containers. Return their `Listing`, what will
+        not be probed with the reasons, their unanswered calls, and all addresses that are in use here.
 
         ``settings`` are `ProbeSettings` as JSON data. The check is limited to these ``kinds`` of
         measurement and, unless ``label`` is empty, to the containers with that label.
@@ -56,7 +60,9 @@ class CheckRequestHandler:
             RoundRunner(decoded, kinds),
         )
         self._survey = self._surveyor.survey()
-        return self._survey.listing, self._survey.skipped
+        self._calls, self._host_count = CallReader(), len(decoded.hosts)
+        calls = self._calls.read(self._survey, self._host_count) if PEERS in kinds else []
+        return self._survey.listing, self._survey.skipped, calls, self._survey.addresses
 
     def survey(self) -> Listing:
         """Inspect the host's containers again, and return their current endpoints and published ports.
@@ -77,6 +83,12 @@ class CheckRequestHandler:
         return self._rounds.run(
             self._survey, {host: Listing.decode(listing) for host, listing in others.items()}
         )
+
+    def retry_calls(self, rows: Any) -> list[Call]:
+        """Probe the destinations of these calls, and return the present state of those that get no answer."""
+        silent = self._calls.drop_answered(decode_records(Call, rows), self._survey)
+        keys = {call.key for call in silent}
+        return [c for c in self._calls.read(self._survey, self._host_count, silent, 0) if c.key in keys]
 
     def capture(self, run: int, paths: list[str]) -> None:
         """Start capturing probe packets tagged with the id ``run``, in the network namespaces at

@@ -93,12 +93,16 @@ class Survey(NamedTuple):
     - ``skipped``: the containers that are not probed, each with the reason.
     - ``host``: the host's state apart from its running containers.
     - ``expected``: what the network policy should allow and deny; None on a host without a policy.
+    - ``subnets``: the subnets of each network that spans the fleet, after its id.
+    - ``addresses``: those of the gateways and of all running containers, also the ones that are not probed.
     """
 
     containers: tuple[SurveyedContainer, ...] = ()
     skipped: tuple[tuple[str, str], ...] = ()
     host: HostSurvey = HostSurvey()
     expected: PolicyExpectations | None = None
+    subnets: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    addresses: tuple[str, ...] = ()
 
     @property
     def listing(self) -> Listing:
@@ -217,7 +221,10 @@ class ContainerSurveyor:
             if self._label
             else self._survey_host([entry for entry, details in inspected if details])
         )
-        return Survey(containers, (*skipped, *host.skipped), host, expected)
+        spanning = [network for network in self._networks.values() if network.spans]
+        subnets = tuple((network.id, _list_subnets(network)) for network in spanning)
+        addresses = _list_taken_addresses(listed, spanning)
+        return Survey(containers, (*skipped, *host.skipped), host, expected, subnets, addresses)
 
     def _survey_host(self, entries: list[Any]) -> HostSurvey:
         """Gather the routing mesh ports, and the failed starts and pool usage of the multi-host networks that
@@ -312,6 +319,24 @@ class ContainerSurveyor:
             bool(SANDBOXED_RUNTIME.search(raw["HostConfig"].get("Runtime") or "")),
             build_container_terms(name, labels) if is_routed else frozenset(),
         )
+
+
+def _list_pools(network: _NetworkInfo) -> list[dict[str, str]]:
+    return (network.described["IPAM"] or {}).get("Config") or []
+
+
+def _list_subnets(network: _NetworkInfo) -> tuple[str, ...]:
+    """List a network's subnets. The id of a routed network is its whole range."""
+    subnets = (network.id, *(pool.get("Subnet", "") for pool in _list_pools(network)))
+    return tuple(subnet for subnet in subnets if is_ip(subnet.partition("/")[0]))
+
+
+def _list_taken_addresses(listed: list[Any], networks: Iterable[_NetworkInfo]) -> tuple[str, ...]:
+    """List the addresses of the engine's ``listed`` containers, and the gateways of the ``networks``."""
+    endpoints = (e for c in listed for e in ((c.get("NetworkSettings") or {}).get("Networks") or {}).values())
+    addresses = [endpoint.get(key) for endpoint in endpoints for key in ("IPAddress", "GlobalIPv6Address")]
+    addresses += (pool.get("Gateway") for network in networks for pool in _list_pools(network))
+    return tuple(filter(None, addresses))
 
 
 def _is_masquerade_off(options: dict[str, str]) -> bool:

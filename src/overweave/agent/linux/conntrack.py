@@ -7,6 +7,7 @@ import socket
 import struct
 from functools import lru_cache
 from ipaddress import ip_address, ip_network
+from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from .netlink import (
@@ -24,7 +25,12 @@ if TYPE_CHECKING:
     from ipaddress import IPv4Network, IPv6Network
 
 GET, DELETE = 0x101, 0x102
-ORIGINAL, REPLY, STATUS, PROTOCOL_INFO, ZONE = 1, 2, 3, 4, 18
+ORIGINAL, REPLY, STATUS, PROTOCOL_INFO, TIMEOUT, ZONE, STATUS_MASK = 1, 2, 3, 4, 7, 18, 26
+TCP_INFO, TCP_ORIGINAL_FLAGS, SYN_SENT = 1, 4, 1
+SCALES_OR_SACKS = 3
+"""The flags for a SYN that offers window scaling or SACK. Those of a kernel do, and our probes don't."""
+SYN_TIMEOUT_FILE = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent"
+MAX_UNANSWERED = 20_000
 SEEN_REPLY, ASSURED = 2, 4
 """Bits of a status. A TCP connection is assured after its handshake."""
 TUPLE_LAYOUTS = {
@@ -96,6 +102,25 @@ def dump_connections() -> Iterator[ConntrackEntry]:
     """Yield all tracked IPv4 and IPv6 connections. Raises `OSError`."""
     with open_netlink_socket(NETFILTER) as sock:
         yield from map(_parse_entry, send_netlink_request(sock, GET, bytes(4), DUMP))
+
+
+def list_unanswered_syns() -> list[tuple[int, ConntrackEntry]]:
+    """Return the TCP connections that programs have begun and that have had no answer, each after its age in
+    seconds. Raises `OSError`."""
+    with open(SYN_TIMEOUT_FILE, "rb") as file:
+        lifetime = int(file.read())
+    # Kernels before 5.15 ignore this filter.
+    unanswered = pack_attribute(STATUS, bytes(4)) + pack_attribute(STATUS_MASK, struct.pack("!I", SEEN_REPLY))
+    found = []
+    with open_netlink_socket(NETFILTER) as sock:
+        for message in islice(send_netlink_request(sock, GET, bytes(4) + unanswered, DUMP), MAX_UNANSWERED):
+            parts = parse_attributes(message[4:])
+            tcp = parse_attributes(parse_attributes(parts.get(PROTOCOL_INFO, b"")).get(TCP_INFO, b""))
+            if tcp.get(TCP_ORIGINAL_FLAGS, b"\0")[0] & SCALES_OR_SACKS:
+                entry = _parse_entry(message)
+                if entry.tcp_state == SYN_SENT and not entry.status & SEEN_REPLY:
+                    found.append((max(lifetime - int.from_bytes(parts[TIMEOUT], "big"), 0), entry))
+    return found
 
 
 def delete_stale_connections(addresses: Collection[str], is_stale: Callable[[ConntrackEntry], bool]) -> None:

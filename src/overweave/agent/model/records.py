@@ -31,7 +31,7 @@ TO_FLEET, TO_TARGET, NO_TARGET = "egress.fleet", "egress.target", "egress.unmeas
 EGRESS_SIZE, OUTSIDE_NAMES = "egress.size", "egress.names"
 SERVICE_CHECKS = SERVICE_NAME, VIRTUAL_ADDRESS, MESH_PORT = "names.service", "peers.service", "ports.mesh"
 NOT_STARTED, POOL_FULL = "containers.start", "addresses.use"
-CONNTRACK_FULL = "kernel.conntrack"
+CONNTRACK_FULL, VACANT_CALL = "kernel.conntrack", "containers.calls"
 LOCAL_PORT, REMOTE_PORT = "ports.local", "ports.remote"
 ALLOWED, FORBIDDEN, OTHER_POLICY = "policy.allowed", "policy.forbidden", "policy.differs"
 NO_ENGINE, NO_PEER, AGENT_ERROR = "monitor.engine", "monitor.peer", "monitor.agent"
@@ -139,6 +139,44 @@ class Result(NamedTuple):
         """A one-line summary with the direction, the network and the problem."""
         network = f" on {self.network}" if self.network else ""
         return f"{self.direction}{network}: {self.problem or 'ok'}"
+
+
+class Call(NamedTuple):
+    """A container's recent tries to connect to one TCP port within its network, none of them answered.
+
+    - ``client_id``: the id of the container's endpoint on that network.
+    - ``swarm_service``: the container's swarm service, if it is a task.
+    - ``reached_address``: where the packets go, after any translation of ``address``.
+    - ``silence``: the seconds since the last try.
+    - ``duration``, ``pause``: the seconds from the first try to the last, and the most between two.
+    - ``service``: the service to which a project has given ``address``; "" if none has.
+    - ``replica_addresses``: the addresses recorded for its containers, if ``address`` is one of them.
+    """
+
+    client_id: str = ""
+    host: str = ""
+    client: str = ""
+    swarm_service: str = ""
+    network: str = ""
+    network_id: str = ""
+    address: str = ""
+    port: int = 0
+    reached_address: str = ""
+    silence: int = 0
+    duration: int = 0
+    pause: int = 0
+    service: str = ""
+    replica_addresses: tuple[str, ...] = ()
+
+    @property
+    def key(self) -> tuple[str, str, str]:
+        """What identifies the call from one reading to the next."""
+        return self.client_id, self.target, self.reached_address
+
+    @property
+    def target(self) -> str:
+        """The address and the port as text."""
+        return f"[{self.address}]:{self.port}" if ":" in self.address else f"{self.address}:{self.port}"
 
 
 class Hop(NamedTuple):
@@ -303,7 +341,7 @@ class ProbeSettings(NamedTuple):
 
 FIELDS_IN_FORMAT_1: dict[type, int] = {Endpoint: 13, Result: 12}
 """Monitors of that format write so many fields, and accept no more."""
-R = TypeVar("R", Endpoint, Published, Result, Hop, Route, LookupTrace, Accept, Host, Target)
+R = TypeVar("R", Endpoint, Published, Result, Call, Hop, Route, LookupTrace, Accept, Host, Target)
 
 
 def encode_json_word(value: object) -> str:

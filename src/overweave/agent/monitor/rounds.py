@@ -20,6 +20,7 @@ from overweave.agent.model.records import (
 )
 from overweave.agent.routed.errors import read_errors
 
+from .call_watch import CallWatch
 from .output import VerdictPublisher
 from .peers import PeerRotation
 from .surveys import SurveyCache
@@ -45,12 +46,14 @@ class RoundScheduler:
             RoundRunner(settings, in_turns=True),
             PeerRotation(settings.other_hosts),
         )
+        self._calls, self._other_hosts = CallWatch(), [host.name for host in settings.other_hosts]
         self._started = 0.0
 
     def apply_settings(self, settings: ProbeSettings) -> None:
         """Use new settings from the next round on."""
         self._rounds.apply_settings(settings)
         self._neighbours = PeerRotation(settings.other_hosts)
+        self._other_hosts = [host.name for host in settings.other_hosts]
 
     def begin(self) -> tuple[list[Host], int]:
         """Start a round of probes. Return the hosts whose container lists the caller must fetch, and how many
@@ -69,6 +72,7 @@ class RoundScheduler:
         agent_error = Result(AGENT_ERROR, source_host=self._host)
         more = (
             *more,
+            *self._calls.find_stuck_clients(survey, others, self._other_hosts),
             *(
                 Result(check, source_host=self._host, source=name, source_id=name, problem=text)
                 for check, name, text in survey.host.misplaced

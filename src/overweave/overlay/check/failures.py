@@ -17,6 +17,7 @@ from overweave.agent.model.records import (
     POLICY,
     PORTS,
     SERVICE_CHECKS,
+    VACANT_CALL,
     VIRTUAL_ADDRESS,
     Result,
 )
@@ -201,6 +202,8 @@ def attach_likely_cause(failure: Failure, findings: Sequence[Finding]) -> Failur
             get_check_layer(finding.check),
             bool(get_caused_outages(finding) & (Outage.CONTROL | Outage.DATA)),
         )
+        if finding.check == VACANT_CALL:
+            return False
         if failure.check in (FORBIDDEN, ISOLATED):
             return concerns_hosts and finding.check in POLICY_HOLE_CHECKS
         if finding.check == IPVS_CHECK:

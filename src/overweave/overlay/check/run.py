@@ -44,6 +44,7 @@ from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.balancer import HAS_IPVS, MISSING_IPVS_HINT
 
+from .calls import check_calls
 from .causes.search import CauseSearch
 from .closed_ports import ClosedPorts
 from .differences import find_state_differences
@@ -124,7 +125,7 @@ def probe_and_explain(
     session: Session, facts: FleetFacts, label: str = "", early: CheckAgents | None = None
 ) -> tuple[ProbeOutcome, list[Failure], list[Finding]]:
     """Probe from all containers, or those with a label. Return the results, the grouped failures, and
-    findings about what was not covered."""
+    findings about what was not covered and about calls in vain."""
     session.progress("", Activity("probing peers, names, egress and published ports from each container"))
     closed = ClosedPorts(session, facts)
     with closing(early or CheckAgents(session)) as agents:
@@ -147,10 +148,11 @@ def probe_and_explain(
             failure_groups[:MAX_EXPLAINED_FAILURES] = _explain_failures(
                 session, agents, failure_groups[:MAX_EXPLAINED_FAILURES], probed
             )
+        calls = check_calls(session, agents, probed)
     return (
         probed,
         failure_groups,
-        [*iter_probe_findings(probed, closed.rules), *_check_balancers(session, failure_groups)],
+        [*iter_probe_findings(probed, closed.rules), *_check_balancers(session, failure_groups), *calls],
     )
 
 

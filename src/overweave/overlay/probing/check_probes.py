@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import field
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from overweave.agent.check.survey import YOUNG_SECONDS
 from overweave.agent.model.records import (
     FAILED,
     KINDS,
     SUSPECT,
+    Call,
     Endpoint,
     Listing,
     ProbeSettings,
@@ -45,13 +46,18 @@ class SkippedContainer:
 @frozen
 class ProbeOutcome:
     """The results of the final round of container probes, with the probed endpoints and the skipped
-    containers. ``lost`` says for each unmeasured host why nothing was measured there."""
+    containers. ``lost`` says for each unmeasured host why nothing was measured there.
+
+    ``calls`` are the containers' own unanswered calls, and ``addresses`` those in use on each host.
+    """
 
     results: tuple[Result, ...] = ()
     endpoints: tuple[Endpoint, ...] = ()
     skipped: tuple[SkippedContainer, ...] = ()
     lost: Mapping[str, str] = field(default_factory=dict)
     published: tuple[Published, ...] = ()
+    calls: tuple[Call, ...] = ()
+    addresses: Mapping[str, frozenset[str]] = field(default_factory=dict)
 
     @property
     def containers(self) -> int:
@@ -80,7 +86,7 @@ def run_probes(
     start_replies = agents.ask(
         "start", {n: (settings[n], label, list(kinds)) for n in names if n not in lost}, _decode_start_reply
     )
-    listings = {host: listing for host, (listing, _) in start_replies.items()}
+    listings = {host: reply.listing for host, reply in start_replies.items()}
     started = session.clock.monotonic()
     while True:
         results = _run_probe_round(agents, settings, listings, intended)
@@ -97,10 +103,12 @@ def run_probes(
         tuple(r._replace(state=FAILED) if r in suspects else r for r, _ in results),
         tuple(endpoint for listing in listings.values() for endpoint in listing.endpoints),
         tuple(
-            SkippedContainer(host, *skip) for host, (_, skipped) in start_replies.items() for skip in skipped
+            SkippedContainer(host, *skip) for host, reply in start_replies.items() for skip in reply.skipped
         ),
         lost | agents.lost,
         tuple(port for listing in listings.values() for port in listing.published),
+        tuple(call._replace(host=host) for host, reply in start_replies.items() for call in reply.calls),
+        {host: reply.addresses for host, reply in start_replies.items()},
     )
 
 
@@ -169,8 +177,20 @@ def sample_uncovered_groups(
     return found
 
 
-def _decode_start_reply(answer: Any) -> tuple[Listing, list[tuple[str, str]]]:
-    """Decode a probe agent's first reply into its host's endpoints and ports, and (name, reason) for each
-    skipped container."""
-    listing, skipped = answer
-    return Listing.decode(listing), [(to_safe_line(name), to_safe_line(why)) for name, why in skipped]
+class _StartReply(NamedTuple):
+    """A probe agent's first reply. ``skipped`` has the name and the reason for each skipped container."""
+
+    listing: Listing
+    skipped: list[tuple[str, str]]
+    calls: tuple[Call, ...]
+    addresses: frozenset[str]
+
+
+def _decode_start_reply(answer: Any) -> _StartReply:
+    listing, skipped, calls, addresses = answer
+    return _StartReply(
+        Listing.decode(listing),
+        [(to_safe_line(name), to_safe_line(why)) for name, why in skipped],
+        decode_records(Call, calls),
+        frozenset(addresses),
+    )

@@ -97,6 +97,10 @@ def test_each_scenario_fires_only_expected_alert(rules, series, firing):
     [
         ('check="peers.reach",container="api",target="db"', "peers.reach failed from api to db"),
         ('check="monitor.peer",target_host="web2"', "monitor.peer failed from web1 to web2"),
+        (
+            'check="containers.calls",container="nginx",target="10.0.1.5:80"',
+            "containers.calls failed from nginx to 10.0.1.5:80",
+        ),
         ('check="monitor.engine"', "monitor.engine failed from web1"),
         ("", "No probe failed: the monitor is starting, is stopped or hangs."),
     ],

@@ -1,0 +1,44 @@
+"""The hosts' part of `check` finds the calls of programs that nobody answers, and no others."""
+
+import socket
+
+import pytest
+from tests.kernel.routed_fleet import OUTSIDER
+from tests.kernel.test_check_agent import HOSTS
+
+from overweave.agent.linux.sockets import get_address_family
+from overweave.agent.model.records import Call, ProbeSettings, decode_records
+from overweave.agent.probe.sender import Probe, send_probes
+
+pytestmark = pytest.mark.kernel
+TRACK = "nft 'add table inet t; add chain inet t c { type filter hook output priority 0; ct state new; }'"
+
+
+def call(client, address, port):
+    """Send the first packet of a connection, and give up."""
+    with client.open_socket(get_address_family(address), socket.SOCK_STREAM) as sock:
+        sock.setblocking(False)
+        sock.connect_ex((address, port))
+
+
+def test_only_calls_in_vain_within_the_network_are_found(fleet):
+    client, server = fleet.host1.run("client"), fleet.host2.run("server")
+    vacant, vacant6, floating = (str(fleet.host2.slices[n][last]) for n, last in ((0, 77), (1, 77), (0, 78)))
+    client.sh(TRACK)
+    fleet.outsider.sh("iptables -A INPUT -p tcp -j DROP")
+    for address in (vacant, vacant, vacant6, floating, OUTSIDER):
+        call(client, address, 80)
+    send_probes([Probe(f"/proc/{client.pid}/ns/net", vacant, 81)], 0.01)
+
+    program = fleet.host1.start_program("check")
+    _, _, rows, addresses = program.ask("start", ProbeSettings("host1", HOSTS), "", ["peers"])
+    calls = decode_records(Call, rows)
+    assert sorted(one.target for one in calls) == [f"{vacant}:80", f"{floating}:80", f"[{vacant6}]:80"]
+    assert all(one.client == "client" and one.silence < 30 for one in calls)
+    assert set(client.addresses) <= set(addresses)
+
+    server.sh(f"ip address add {floating}/24 dev eth0")
+    client.sh(f"iptables -t nat -A OUTPUT -d {vacant} -j DNAT --to {server.address}")
+    assert [one.address for one in decode_records(Call, program.ask("retry_calls", rows))] == [vacant6]
+    # The other host might have these addresses.
+    assert program.ask("start", ProbeSettings("host1", HOSTS[:1]), "", ["peers"])[2] == []
