@@ -55,6 +55,7 @@ services:
   web: {{image: {clients.IMAGE}, environment: [VERSION]}}
 volumes: {{data: }}
 """
+IDENTITY = "select system_identifier from pg_control_system()"
 RESTORE = "psql -U postgres -v ON_ERROR_STOP=1"
 
 
@@ -75,8 +76,8 @@ class Ledger(Project):
     def run(self, *words):
         return self.type(*words, *self.hosts, "--yes")
 
-    def ask(self, query):
-        return self.on(1, f"docker exec ledger-client-1 psql -Atc '{query}'").split()
+    def ask(self, query, options=""):
+        return self.on(1, f"docker exec ledger-client-1 psql {options} -Atc '{query}'").split()
 
     def reaches(self, server):
         return self.bed.hosts[0].run(("docker", "exec", "ledger-client-1", "psql", "-l", "-h", server)).ok
@@ -176,13 +177,16 @@ def fail_database_over(ledger):
 
     assert "--from-step return" in run_runbook(dump).ok().err
     ledger.await_writes()
+    assert max(int(ledger.on(number, "docker info --format '{{.Swarm.Nodes}}'")) for number in (1, 2)) == 2
     assert {name for name, _ in before.items() ^ ledger.list_containers().items()} == {"db@1"}
     assert ledger.on(2, "docker exec ledger-web-1 sh -c 'echo $VERSION'") == "1\n"
 
     lost.run(("iptables", "-w", "-D", "INPUT", "-i", "eth0", "-j", "DROP"))
     faults.clear_faults(lost)
     ledger.await_writes(50)
-    assert (ledger.list_databases(), ledger.reaches(old_address)) == (["db@1", "db@3"], False)
+    assert ledger.list_databases() == ["db@1", "db@3"]
+    # A client that remembers the old address reaches the new database.
+    assert ledger.ask(IDENTITY, f"-h {old_address}") == ledger.ask(IDENTITY) != [str(old_database)]
 
     before = ledger.list_containers()
     run_runbook(dump, "--from-step", "return").ok()
