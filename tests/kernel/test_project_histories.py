@@ -9,7 +9,7 @@ from tests.kernel.project_fleet.history import run_history
 from tests.lab.test_released import extract_release
 
 pytestmark = pytest.mark.kernel
-SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "12"))
+SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "6"))
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))

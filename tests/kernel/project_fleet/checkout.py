@@ -8,6 +8,7 @@ from pathlib import Path
 
 MOUNTS = ("data:/data", "other:/data", "/mnt/pg:/data", "./pg:/data", "")
 """Of the database. Without one, its image gives it an anonymous volume."""
+NETWORK = "shop_default"
 
 
 def write_project(folder, service="db", mount=MOUNTS[0], others=None, **more):
@@ -23,9 +24,11 @@ def write_project(folder, service="db", mount=MOUNTS[0], others=None, **more):
 
 
 def write_blog(folder, version):
+    """Write a second project, which shares the shop's network."""
     folder.mkdir(exist_ok=True)
     services = {"blog": {"image": "blog", "environment": {"VERSION": str(version)}}}
-    (folder / "compose.yaml").write_text(json.dumps({"services": services}))
+    networks = {"default": {"name": NETWORK, "external": True}}
+    (folder / "compose.yaml").write_text(json.dumps({"services": services, "networks": networks}))
 
 
 @dataclass

@@ -82,8 +82,7 @@ class Compose:
     def restart(self):
         for name in (name for name in self._sort_services() if name in self.names):
             for container in self._list_containers(name):
-                container.is_running = False
-                self.engine.start_container(container)
+                self.engine.restart_container(container)
 
     def stop(self):
         for container in (container for name in self.names for container in self._list_containers(name)):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import shutil
 import time
+from dataclasses import replace
 from pathlib import Path
 
 from tests.kernel.project_fleet.compose import run_compose
@@ -283,7 +284,7 @@ class Engine:
         container.started, container.starts = time.time() - SETTLED_SECONDS, container.starts + 1
         container.is_running = True
         for network in networks:
-            network.on_join(container)
+            network.on_join(self.name, container)
         self.on_start(container)
         if container.own_exit_code is not None and not container.is_one_off:
             container.state, container.exit_code = "exited", container.own_exit_code
@@ -307,6 +308,19 @@ class Engine:
     def _write_state_file(self, container, *, was_stopped):
         (folder := self.locate(f"{STATE_FOLDER}/{container.id}")).mkdir(parents=True, exist_ok=True)
         (folder / "config.v2.json").write_text(container.format_state_file(was_stopped=was_stopped))
+
+    def restart_container(self, container):
+        container.is_running = False
+        self.start_container(container)
+
+    def recreate_container(self, old):
+        """Do what `compose up --force-recreate` does with the files that a container has come from."""
+        endpoints = {name: Endpoint(endpoint.aliases) for name, endpoint in old.endpoints.items()}
+        self.remove_containers([old.id], force=True)
+        new = replace(old, id=self.make_id(), created=PAST + self._count, starts=0, endpoints=endpoints)
+        self.containers.append(new)
+        self.start_container(new)
+        return new
 
     def stop_all(self):
         for container in self.containers:

@@ -1,5 +1,5 @@
-"""Random histories of two projects. promises.py has what must hold throughout, and each event here says what
-must hold after it.
+"""Random histories of two projects. promises.py and clients.py have what must hold throughout, and each event
+here says what must hold after it.
 
 As a program, it prints the broken promises that some seeds find.
 """
@@ -15,8 +15,11 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.kernel.project_fleet.checkout import MOUNTS, Checkout, write_blog
+from tests.kernel.project_fleet.checkout import MOUNTS, NETWORK, Checkout, write_blog
+from tests.kernel.project_fleet.clients import Clients
+from tests.kernel.project_fleet.compose_files import DockerError
 from tests.kernel.project_fleet.hosts import Host
+from tests.kernel.project_fleet.networks import KINDS, Overlay
 from tests.kernel.project_fleet.operator import (
     CUT,
     DONE,
@@ -48,7 +51,8 @@ WEIGHTS = {
     "take_host_away": 1,
 }
 if not IS_FORMER:
-    WEIGHTS |= {"run_down": 1, "prune_copies": 1, "run_fail_over": 2}
+    WEIGHTS |= {"run_down": 1, "prune_copies": 1, "run_fail_over": 2, "run_restart": 1}
+    WEIGHTS |= {"crash_container": 2, "recreate_by_hand": 2, "run_by_hand": 2, "restart_engine": 1}
 STATELESS = ("api", "blog")
 
 
@@ -62,7 +66,11 @@ class History(Operator):
         super().__init__(hosts, folder / "shop", random.Random(seed))
         self.is_settled, self.awaits_adoption, self.has_lost_data = False, False, False
         self.last_command, self.rejected, self.drained = ["up"], set(), []
-        self.has_left_line = False
+        self.has_left_line, self.network = False, None
+        if not IS_FORMER:
+            self.log.append(f"network: {(kind := [*KINDS][seed % len(KINDS)])}")
+            self.network = KINDS[kind](NETWORK).add_hosts(hosts)
+            self.clients = Clients(self.broken, self.network)
         self.checkout = Checkout(self.folder, self.random.choice(MOUNTS))
         self.checkout.write()
         write_blog(folder / "blog", 0)
@@ -78,6 +86,7 @@ class History(Operator):
                 break
             getattr(self, name)()
             self.examine_files()
+            self.clients.settle()
 
     # What containers and operators do by hand.
 
@@ -99,6 +108,45 @@ class History(Operator):
         self.awaits_adoption = True
         self.precious[host.name]["adopted 0"] = "/srv/shop/www"
         self.rows["web"][host.name].add("adopted 0")
+
+    def choose_running(self, services):
+        """Return a list of at most one running container of these services, with its host."""
+        running = [found for service in services for found in self.list_running(service)]
+        return self.random.sample(running, min(1, len(running)))
+
+    def crash_container(self):
+        """Let a container crash, which Docker then starts again. As a client, it forgets all addresses."""
+        for host, container in self.choose_running((*STATELESS, "reader")):
+            self.log.append(f"{container.name} on {host.name} crashes")
+            host.engine.restart_container(container)
+
+    def recreate_by_hand(self):
+        """Recreate a container with Compose, which drops its pin."""
+        for host, container in self.choose_running((*STATELESS, "reader")):
+            self.log.append(f"{container.name} on {host.name} is recreated by hand")
+            host.engine.recreate_container(container)
+
+    def run_by_hand(self):
+        """Start a container of no project in the network."""
+        host, name = self.random.choice(self.present), f"stranger-{next(self.numbers)}"
+        self.log.append(f"{name} is started on {host.name}")
+        host.engine.run("/", "run", "--detach", f"--name={name}", f"--network={NETWORK}", "busybox")
+
+    def restart_engine(self):
+        """Restart a host's containers in any order. A swarm elects another leader meanwhile."""
+        if not self.is_settled:
+            return
+        host = self.random.choice(self.present)
+        running = [container for container in host.engine.containers if container.is_running]
+        self.random.shuffle(running)
+        self.log.append(f"the engine of {host.name} restarts {[container.name for container in running]}")
+        host.engine.stop_all()
+        if isinstance(self.network, Overlay):
+            self.network.change_leader()
+        for container in running:
+            # A holder may find its address taken.
+            with contextlib.suppress(DockerError):
+                host.engine.start_container(container)
 
     def change_checkout(self):
         www, change = (
@@ -185,6 +233,8 @@ class History(Operator):
         container.is_running, self.is_settled, self.has_lost_data = False, False, True
         if kind == "host":
             host.wipe()
+            if self.network:
+                self.network.add_hosts([host])
         elif kind == "place" and mount["Type"] == "volume":
             host.engine.remove_containers([container.id])
             with contextlib.suppress(Exception):
@@ -227,7 +277,7 @@ class History(Operator):
     def examine_success(self, was_settled):
         is_whole_up = self.task == "up" and not {*ROLES, "api"} & {*self.typed[1:2]}
         findings = [] if self.away else tool.list_findings(self.open_session())
-        checks = {finding.check for finding in findings if "shop" in finding.seen}
+        checks = {f.check for f in findings if "shop" in f.seen and not self.clients.explains(f)}
         self.is_settled = not self.away and not checks and (was_settled or is_whole_up)
         if self.is_settled or is_whole_up:
             self.accept_running()
@@ -355,6 +405,7 @@ class History(Operator):
         self.away, self.skips, self.is_settled = lost, True, False
         target, before = self.random.choice(self.present), self.list_versions("api")
         self.log.append(f"{lost.name} is lost")
+        self.clients.lose_host(lost.name)
         name = f"backup-{next(self.numbers)}"
         (backup := self.folder.with_name(name)).write_text(name)
         words = ["runbook.fail-over", lost.name, old.service, target.name, str(backup)]
@@ -370,6 +421,7 @@ class History(Operator):
         if is_done and self.list_versions("api") != before:
             self.broken.append("the fail-over has changed the version of the api")
         self.backup, self.away = "", None
+        self.clients.lose_host("")
         if is_done:
             self.rows["db"].pop(lost.name, None)
             self.type_command([tool.CATCH_UP], cuts=0)
@@ -377,11 +429,20 @@ class History(Operator):
                 self.broken.append(f"{lost.name} returns with its old database")
 
     def run_plan(self, steps):
-        """Run the steps of a task that is no change, and now and then interrupt them."""
+        """Run the steps of a task that is no change, and now and then interrupt them. Return whether all have
+        succeeded."""
         is_cut = steps and self.random.random() < 0.3
         cut = (self.random.randrange(len(steps)), self.random.randrange(3)) if is_cut else None
         with contextlib.suppress(OverweaveError):
             tool.run_steps(self.present, steps, cut)
+            return True
+        return False
+
+    def run_restart(self):
+        if self.is_settled:
+            self.log.append(f"restart {(service := self.random.choice(('api', 'web', 'reader')))}")
+            with self.clients.watch(self.hosts, "shop"):
+                tool.run_steps(self.hosts, tool.list_restart_steps(self.hosts, service))
 
     def run_down(self):
         if self.awaits_adoption:
@@ -389,7 +450,10 @@ class History(Operator):
         volumes, self.is_settled = not self.away and self.random.random() < 0.2, False
         self.log.append(f"down, volumes: {volumes}")
         with contextlib.suppress(OverweaveError):
-            self.run_plan(tool.list_down_steps(self.present, volumes=volumes, spared=["blog"]))
+            steps = tool.list_down_steps(self.present, volumes=volumes, spared=["blog"])
+            if self.run_plan(steps) and not self.away:
+                self.clients.examine_down("shop", self.hosts)
+        self.clients.forget("shop", keeps_pins=not volumes)
         if volumes:
             self.waived = {*self.rows}
             self.rejected.clear()

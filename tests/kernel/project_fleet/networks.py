@@ -40,13 +40,13 @@ class Endpoint:
 
 class Network:
     """``refused`` has each container that could not have the address that it asked for, with that address.
-    ``on_join`` is called with each container that has started in the network."""
+    ``on_join`` is called with the name of a host, and a container that has started there."""
 
     driver, refusal = "", ""
 
     def __init__(self, name, subnets):
         self.name, self.subnets, self.labels = name, [*map(ip_network, subnets)], {}
-        self.engines, self.refused, self.on_join = {}, [], lambda container: None
+        self.engines, self.refused, self.on_join = {}, [], lambda host, container: None
         self._lock = threading.Lock()
 
     def add_hosts(self, hosts):

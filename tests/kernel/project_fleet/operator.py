@@ -7,6 +7,7 @@ import re
 import shlex
 from importlib.util import find_spec
 
+from tests.kernel.project_fleet.clients import Clients
 from tests.kernel.project_fleet.commands import open_session
 from tests.kernel.project_fleet.promises import ROLES, Witness
 
@@ -52,6 +53,7 @@ class Operator(Witness):
         super().__init__(hosts)
         self.folder, self.random = folder, random
         self.skips, self.cut_step, self.error, self.typed = False, None, None, []
+        self.clients = Clients(self.broken)
 
     def open_session(self, progress=lambda host, what: None):
         return open_session(self.present, [self.away.name] if self.away and self.skips else [], progress)
@@ -106,7 +108,10 @@ class Operator(Witness):
         messages = self.random.randrange(4)
         session = self.open_session(lambda host, what: self._arm_cut(host, what, messages))
         try:
-            tool.run_command(session, ComposeSource(self.folder), words, begin_plan)
+            with self.clients.watch(
+                self.present, *["blog" if "blog" in words else "shop"] * (self.task == "up")
+            ):
+                tool.run_command(session, ComposeSource(self.folder), words, begin_plan)
         except OverweaveError as e:
             self.log.append(f"    at {self.cut_step}: {e}" if self.cut_step else f"    {e}")
             self.error, failures = e, getattr(e, "failures", [e])

@@ -16,6 +16,7 @@ from overweave.projects.change import kinds
 from overweave.projects.change.model import Instructions, Networks
 from overweave.projects.change.run import Operator, run_change
 from overweave.projects.check.placements import check_placements
+from overweave.projects.daily.control import plan_start
 from overweave.projects.daily.down import plan_down
 from overweave.projects.data.listing import list_data
 from overweave.projects.planning.intent import Restore
@@ -56,7 +57,7 @@ def _make_change(session, source, words):
 
 
 def run_command(session, source, words, on_plan=lambda plan: None, *, who="ops", dry_run=False):
-    """Run the change of a command line, and return its outcome. These hosts have no networks."""
+    """Run the change of a command line, and return its outcome. It creates no networks."""
     change = replace(_make_change(session, source, words), networks=Networks.LEAVE)
     return run_change(session, change, Operator(who, lambda planned, plan: on_plan(plan)), dry_run=dry_run)
 
@@ -80,6 +81,12 @@ def list_down_steps(hosts, *, volumes=False, spared=()):
     stages = (
         stage for name, states in projects.items() for stage in plan_down(name, states, volumes=volumes)
     )
+    return [step for stage in stages for step in stage.steps]
+
+
+def list_restart_steps(hosts, service):
+    projects, _ = survey_fleet(session := open_session(hosts))
+    stages = plan_start(session, "shop", projects["shop"], [service], 5, restarts=True)
     return [step for stage in stages for step in stage.steps]
 
 
