@@ -99,6 +99,38 @@ def test_address_that_docker_chose_is_held_once_its_container_is_replaced(projec
     assert site.call([*pin, *chosen, *stranger]) == [*new, *new, *stranger]
 
 
+def test_proxy_that_remembers_two_replicas_reaches_two_after_each_update(project_hosts, tmp_path):
+    replicated = START_FIRST | {"deploy": START_FIRST["deploy"] | {"replicas": 2}}
+    site = Site(project_hosts, tmp_path, KINDS["overlay"](NETWORK), **replicated)
+
+    def list_addresses():
+        return {run.addresses[0] for run in site.clients.living if run.container.service == "api"}
+
+    remembered = list_addresses()
+    for _ in range(2):
+        site.write_release()
+        site.run("up")
+        assert {*site.call(remembered)} == list_addresses()
+
+
+def test_holder_outlasts_a_down_that_skips_a_client_until_the_next_down(project_hosts, tmp_path):
+    site = Site(project_hosts, tmp_path, KINDS["routed"](NETWORK))
+    write_blog(tmp_path / "blog", 1)
+    site.run("up --project blog --place=blog=c")
+    site.b.engine.recreate_container(site.find(site.b, "api"))
+    chosen = site.get_run("api").addresses
+    site.write_release()
+    site.run("up")
+
+    def take_down(*hosts):
+        """Return whether the address is still translated, and whether it is held."""
+        tool.run_steps(hosts, tool.list_down_steps(hosts, spared=["blog"], has_all_hosts=site.c in hosts))
+        is_held = any(container.name.startswith("overweave-hold-") for container in site.b.engine.containers)
+        return site.call(chosen, "blog") != chosen, is_held
+
+    assert [take_down(site.a, site.b), take_down(*site.hosts)] == [(True, True), (False, False)]
+
+
 def test_container_starts_although_a_stranger_has_its_pin(project_hosts, tmp_path):
     site = Site(project_hosts, tmp_path, KINDS["overlay with a range"](NETWORK))
     (pin,), api = site.get_run("api").addresses, site.find(site.b, "api")

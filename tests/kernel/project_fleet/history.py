@@ -450,7 +450,9 @@ class History(Operator):
         volumes, self.is_settled = not self.away and self.random.random() < 0.2, False
         self.log.append(f"down, volumes: {volumes}")
         with contextlib.suppress(OverweaveError):
-            steps = tool.list_down_steps(self.present, volumes=volumes, spared=["blog"])
+            steps = tool.list_down_steps(
+                self.present, volumes=volumes, spared=["blog"], has_all_hosts=not self.away
+            )
             if self.run_plan(steps) and not self.away:
                 self.clients.examine_down("shop", self.hosts)
         self.clients.forget("shop", keeps_pins=not volumes)

@@ -75,11 +75,13 @@ def list_findings(session):
     return check_placements(session, list(survey_started_projects(session)) or ["shop"])
 
 
-def list_down_steps(hosts, *, volumes=False, spared=()):
+def list_down_steps(hosts, *, volumes=False, spared=(), has_all_hosts=True):
     projects, _ = survey_fleet(open_session(hosts))
     projects = {name: states for name, states in projects.items() if name not in spared}
     stages = (
-        stage for name, states in projects.items() for stage in plan_down(name, states, volumes=volumes)
+        stage
+        for name, states in projects.items()
+        for stage in plan_down(name, states, volumes=volumes, has_all_hosts=has_all_hosts)
     )
     return [step for stage in stages for step in stage.steps]
 

@@ -14,23 +14,44 @@ from overweave.agent.project.project import HostProject, run_program
 from overweave.agent.project.state import get_name
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
 
-def hold_addresses(project: HostProject, held: Mapping[str, Sequence[Pin]]) -> None:
-    """Run holders for exactly these addresses of a project, by network."""
-    entries = project.engine.get("/containers/json?all=1")
-    wanted = {
+def _name_holders(held: Mapping[str, Sequence[Pin]]) -> dict[str, tuple[str, Pin]]:
+    return {
         f"{HOLD_PREFIX}{network}-{pin['address']}": (network, pin)
         for network in held
         for pin in held[network]
     }
-    owners = {get_name(e): (e.get("Labels") or {}).get(HOLD_LABEL) for e in entries}
-    own = [e for e in entries if owners[get_name(e)] and project.name in ("", owners[get_name(e)])]
-    staying = {get_name(entry) for entry in own if entry["State"] == "running"} & wanted.keys()
-    if surplus := [entry["Id"] for entry in own if get_name(entry) not in staying]:
-        run_program("the holders of addresses can't be removed", "docker", "rm", "--force", *surplus)
-    for name in sorted(wanted.keys() - staying):
+
+
+def _list_holders(project: HostProject, entries: Sequence[Any]) -> list[Any]:
+    """Return a project's holders among some containers; for the project "", all."""
+    owned = ((entry, (entry.get("Labels") or {}).get(HOLD_LABEL)) for entry in entries)
+    return [entry for entry, owner in owned if owner and project.name in ("", owner)]
+
+
+def _remove_containers(entries: Iterable[Any]) -> None:
+    if ids := [entry["Id"] for entry in entries]:
+        run_program("the holders of addresses can't be removed", "docker", "rm", "--force", *ids)
+
+
+def remove_holders(project: HostProject, held: Mapping[str, Sequence[Pin]]) -> None:
+    """Remove a project's holders, except for those of these addresses, by network."""
+    holders, wanted = (
+        _list_holders(project, project.engine.get("/containers/json?all=1")),
+        _name_holders(held),
+    )
+    _remove_containers(entry for entry in holders if get_name(entry) not in wanted)
+
+
+def hold_addresses(project: HostProject, held: Mapping[str, Sequence[Pin]]) -> None:
+    """Run a holder for each of these addresses of a project, by network."""
+    entries, wanted = project.engine.get("/containers/json?all=1"), _name_holders(held)
+    present = {get_name(entry): entry for entry in _list_holders(project, entries)}
+    missing = [name for name in wanted if name not in present or present[name]["State"] != "running"]
+    _remove_containers(present[name] for name in missing if name in present)
+    for name in missing:
         network, pin = wanted[name]
         try:
             _run_holder(project, entries, name, network, pin)

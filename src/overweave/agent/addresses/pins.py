@@ -140,6 +140,8 @@ class Pinner:
     def _reconnect_endpoint(self, container: Any, network: str, pin: Pin | None) -> None:
         endpoint, name = list_endpoints(container)[network], container["Name"].lstrip("/")
         settings = {key: endpoint[key] for key in KEPT_SETTINGS if endpoint.get(key)}
+        if endpoint.get("IPAddress"):
+            settings.pop("MacAddress", None)  # A power loss has left what Docker had chosen.
         own = {key: value for key, value in (endpoint.get("IPAMConfig") or {}).items() if value}
         if not pin:
             own = {key: value for key, value in own.items() if key not in ("IPv4Address", "IPv6Address")}

@@ -34,7 +34,7 @@ from overweave.agent.project.project import HostProject, write_durably
 from overweave.agent.project.state import STOPPED, get_label, get_name, parse_time, read_records
 from overweave.agent.runtime.serving import Withdrawals
 
-from .holders import hold_addresses
+from .holders import remove_holders
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
@@ -51,6 +51,18 @@ def read_books() -> dict[str, Book]:
             with contextlib.suppress(FileNotFoundError), open(f"{STATE_FOLDER}/{name}", "rb") as file:
                 books[name[: -len(BOOK_SUFFIX)]] = parse_book(file.read())
     return books
+
+
+def list_addressed_projects(project: HostProject) -> list[str]:
+    """Return the projects that have an address in use by this host's books, or a holder here."""
+    labels = ((entry.get("Labels") or {}) for entry in project.engine.get("/containers/json?all=1"))
+    leased = (
+        name
+        for name, book in read_books().items()
+        for leases in book.values()
+        if not all(lease["is_idle"] and lease["is_pin"] for lease in leases.values())
+    )
+    return sorted({*leased, *(own[HOLD_LABEL] for own in labels if HOLD_LABEL in own)})
 
 
 def list_fleet_networks(project: HostProject) -> dict[str, Any]:
@@ -203,7 +215,7 @@ def forget_addresses(project: HostProject) -> None:
         with contextlib.suppress(OSError), containers.enter(entry["Id"]):
             for name in [project.name] if project.name else read_translations():
                 write_translations(name, {}, 0)
-    hold_addresses(project, {})
+    remove_holders(project, {})
     for name in [project.name] if project.name else read_books():
         _remove_book(name)
 

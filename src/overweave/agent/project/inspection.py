@@ -10,7 +10,7 @@ import json
 import os
 from typing import TYPE_CHECKING, Any, TypedDict
 
-from overweave.agent.addresses.requests import survey_addresses
+from overweave.agent.addresses.requests import list_addressed_projects, survey_addresses
 from overweave.agent.model.addresses import AddressSurvey
 from overweave.agent.model.data_keys import (
     PATH,
@@ -42,12 +42,13 @@ if TYPE_CHECKING:
 
 class Survey(TypedDict):
     """All projects on a host. ``damage`` says why a project's record can't be read, and ``containers`` have
-    the fields of a `ServiceContainer`."""
+    the fields of a `ServiceContainer`. The ``addressed`` ones may still have translations or holders."""
 
     records: dict[str, ProjectRecord]
     damage: dict[str, str]
     containers: Sequence[Sequence[Any]]
     drain: Drain | None
+    addressed: list[str]
 
 
 class NeedsReport(TypedDict):
@@ -87,7 +88,13 @@ def survey_projects(project: HostProject) -> Survey:
     """Return the records and the containers of all projects."""
     records, damage = read_records()
     containers = _describe_containers(project, list_entries(project.engine))
-    return Survey(records=records, damage=damage, containers=containers, drain=read_drain(project))
+    return Survey(
+        records=records,
+        damage=damage,
+        containers=containers,
+        drain=read_drain(project),
+        addressed=list_addressed_projects(project),
+    )
 
 
 def _describe_containers(project: HostProject, entries: list[Any]) -> list[ServiceContainer]:

@@ -10,7 +10,7 @@ import json
 import os
 from typing import Any
 
-from overweave.agent.addresses.holders import hold_addresses
+from overweave.agent.addresses.holders import hold_addresses, remove_holders
 from overweave.agent.addresses.requests import forget_addresses, survey_addresses, write_addresses
 
 from .console import attach_docker
@@ -38,6 +38,7 @@ from .waiting import await_services
 UNLOCKED: tuple[Any, ...] = (
     survey_addresses,
     hold_addresses,
+    remove_holders,
     write_addresses,
     forget_addresses,
     attach_docker,

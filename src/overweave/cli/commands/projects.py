@@ -314,7 +314,9 @@ def down(
             *(
                 stage
                 for name, states in projects.items()
-                for stage in plan_down(name, states, volumes=volumes, one_offs=one_offs)
+                for stage in plan_down(
+                    name, states, volumes=volumes, one_offs=one_offs, has_all_hosts=not session.not_asked
+                )
             )
         )
         for name, states in projects.items():

@@ -24,11 +24,13 @@ class AddressScope:
     - ``fixed``: the project's networks, each with the addresses that the user has given to services.
     - ``has_all_hosts``: it is known to skip none.
     - ``seconds``: for how long it may hide a container.
+    - ``began``: its start, in seconds since the epoch.
     """
 
     fixed: Mapping[str, Collection[str]] = field(default_factory=dict)
     has_all_hosts: bool = False
     seconds: float = 0
+    began: float = 0
 
 
 class Mistranslation(NamedTuple):
@@ -55,14 +57,22 @@ class AddressDecisions:
         placed = {host for hosts in placement["services"].values() for host in hosts}
         self.skips_hosts = not (scope.has_all_hosts and placed <= fleet.surveys.keys())
         self.leases = {
-            name: Leases(fleet, project, placement, name, leaving=leaving, fixed=scope.fixed.get(name, ()))
+            name: Leases(
+                fleet,
+                project,
+                placement,
+                name,
+                leaving=leaving,
+                fixed=scope.fixed.get(name, ()),
+                skips_hosts=self.skips_hosts,
+            )
             for name in fleet.networks
         }
         self.grants: Grants = {}
         claims = [claim for question in questions for claim in question["claims"]]
         for claim in sorted(claims, key=lambda claim: not claim["inherited"]):
             leases = self.leases.get(claim["network"])
-            if leases and (pin := leases.grant_address(claim, reuses=not self.skips_hosts)):
+            if leases and (pin := leases.grant_address(claim, scope.began)):
                 self.grants.setdefault(claim["container"], {})[claim["network"]] = pin
         for leases in self.leases.values() if not (questions or self.skips_hosts) else ():
             leases.end_forgotten()
@@ -73,7 +83,7 @@ class AddressDecisions:
         self.held: dict[str, dict[str, list[Pin]]] = {host: {} for host in fleet.surveys}
         """By host and network."""
         for name, leases in self.leases.items():
-            for host, pin in choose_holders(leases, skips_hosts=self.skips_hosts):
+            for host, pin in choose_holders(leases):
                 self.held[host].setdefault(name, []).append(pin)
 
     def list_outdated_hosts(self) -> list[str]:
@@ -87,7 +97,10 @@ class AddressDecisions:
 
     def needs_writing(self) -> bool:
         """Return whether anything differs that matters. A client that has started lately needs no table."""
-        has_other_files = any(self._lacks_book(h) or self.has_other_holders(h) for h in self.fleet.surveys)
+        has_other_files = any(
+            self._lacks_book(h) or self.lacks_holders(h) or self.has_surplus_holders(h)
+            for h in self.fleet.surveys
+        )
         return has_other_files or any(self.iter_mistranslations(hidden=True))
 
     def _lacks_book(self, host: str) -> bool:
@@ -95,16 +108,25 @@ class AddressDecisions:
         has_record = self.project in survey["records"] and survey["records"][self.project]["host"]
         return bool(has_record) and survey["books"].get(self.project, {}) != self.book
 
-    def has_other_holders(self, host: str, *, retries: bool = True) -> bool:
-        """Return whether a host has a holder too many or too few. With ``retries``, a stopped one is none."""
-        present = {
-            (name, endpoint["address"], endpoint["state"] == "running" or not retries)
+    def lacks_holders(self, host: str, *, retries: bool = True) -> bool:
+        """Return whether a host is to get a holder. With ``retries``, a stopped one counts as none."""
+        present = {key for key, state in self._map_holders(host).items() if state == "running" or not retries}
+        return not self._list_held(host) <= present
+
+    def has_surplus_holders(self, host: str) -> bool:
+        return not self._map_holders(host).keys() <= self._list_held(host)
+
+    def _list_held(self, host: str) -> set[tuple[str, str]]:
+        return {(name, pin["address"]) for name, pins in self.held[host].items() for pin in pins}
+
+    def _map_holders(self, host: str) -> dict[tuple[str, str], str]:
+        """Return the state of each of the project's holders on a host, by network and address."""
+        return {
+            (name, endpoint["address"]): endpoint["state"]
             for name, network in self.fleet.surveys[host]["networks"].items()
             for endpoint in network["endpoints"]
             if endpoint["holds_for"] == self.project
         }
-        wanted = {(name, pin["address"], True) for name, pins in self.held[host].items() for pin in pins}
-        return present != wanted
 
     def _iter_tables(self, host: str) -> Iterator[tuple[str, Mapping[str, Target], Mapping[str, Target]]]:
         """Yield each client on a host that can translate, with its present table and the wanted one."""

@@ -59,9 +59,7 @@ def judge_addresses(decided: AddressDecisions) -> Iterator[Fault]:
             host=host,
         )
         yield add_remedy(replace(finding, containers=(name,)))
-    for host in (
-        host for host in decided.fleet.surveys if decided.held[host] and decided.has_other_holders(host)
-    ):
+    for host in filter(decided.lacks_holders, decided.fleet.surveys):
         yield add_remedy(
             warning(
                 "addresses.unheld",

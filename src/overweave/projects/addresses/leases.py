@@ -29,8 +29,11 @@ class Leases:
         *,
         leaving: Collection[str] = (),
         fixed: Collection[str] = (),
+        skips_hosts: bool,
     ) -> None:
         self.fleet, self.project, self.placement, self.network = fleet, project, placement, network
+        self.skips_hosts = skips_hosts
+        """Clients on a skipped host may still translate an idle address, so nobody may get that."""
         self._fixed, attached = fixed, fleet.list_attached(network)
         self._recorded = fleet.books.get(project, {}).get(network, {})
         self.occupants = group_by_key(
@@ -93,7 +96,7 @@ class Leases:
         placed = [] if self.placement["is_down"] else self.placement["services"].get(lease["service"], [])
         others = (found.endpoint for found in self.occupants.get(address, ()))
         is_lost = any((e["project"], e["service"]) != (self.project, lease["service"]) for e in others)
-        if not lease["is_pin"] and (is_lost or not placed):
+        if not lease["is_pin"] and (is_lost or not (placed or self.skips_hosts)):
             return None
         is_out_of_sight = lease["host"] in placed and lease["host"] not in self.fleet.surveys
         if lease["is_idle"] or is_out_of_sight or (not is_lost and self._has_heir(lease)):
@@ -113,13 +116,14 @@ class Leases:
         """Return a lease that wins over its former copies, also if this machine's clock is behind."""
         return lease | {"changed": max(self.fleet.now, lease["changed"] + 0.001)}
 
-    def grant_address(self, claim: Claim, *, reuses: bool) -> Pin | None:
+    def grant_address(self, claim: Claim, began: float) -> Pin | None:
         """Lease an address to a container; None if none is left.
 
-        Unless it ``reuses``, it takes no idle address: a client on a skipped host may still translate that.
+        An address that was left since the run ``began`` comes last: a client that remembers two replicas
+        would reach the same one at both addresses.
         """
         claimant = next((m for m in self.members if m.endpoint["container"] == claim["container"]), None)
-        if not claimant or not (address := next(self._iter_choices(claimant, claim, reuses=reuses), "")):
+        if not claimant or not (address := next(self._iter_choices(claimant, claim, began), "")):
             return None
         address6 = derive_address6(self.fleet.networks[self.network][claimant.host], address)
         former = self.leases.get(address)
@@ -140,7 +144,7 @@ class Leases:
                 self.leases[key] = self._stamp(other | {"is_idle": True})
         return Pin(address=address, address6=address6)
 
-    def _iter_choices(self, claimant: Attached, claim: Claim, *, reuses: bool) -> Iterator[str]:
+    def _iter_choices(self, claimant: Attached, claim: Claim, began: float) -> Iterator[str]:
         """Yield the addresses that a container can have, the best first."""
         network, service = self.fleet.networks[self.network][claimant.host], claimant.endpoint["service"]
         own = {
@@ -157,8 +161,10 @@ class Leases:
         in_use = {*self.occupants, *(member.endpoint["address"] for member in self.members)}
         free = {address: lease for address, lease in own.items() if address not in in_use}
         yield from (a for a, lease in free.items() if not lease["is_idle"] and lease["host"] == claimant.host)
-        yield from (address for address, lease in free.items() if lease["is_idle"] and reuses)
+        idle = [address for address, lease in free.items() if lease["is_idle"] and not self.skips_hosts]
+        yield from (address for address in idle if free[address]["changed"] < began)
         yield from iter_free_addresses(network, self.list_taken())
+        yield from idle
 
     def list_taken(self) -> set[str]:
         """Return the addresses that no further service may get."""

@@ -38,7 +38,7 @@ def find_doubts(decided: AddressDecisions, demands: Sequence[Demand]) -> Iterato
     for name, leases in decided.leases.items():
         if not (own := [demand for demand in demands if demand.network == name]):
             continue
-        if lacking := _count_lacking(leases, own, reuses=not decided.skips_hosts):
+        if lacking := _count_lacking(leases, own):
             host, count = max(lacking.items(), key=lambda entry: entry[1])
             yield Doubt(
                 name,
@@ -59,7 +59,7 @@ def find_small_networks(project: str, demands: Sequence[Demand], steps: Iterable
     return find_doubts(AddressDecisions(FleetAddresses(surveys, 0), project, AddressScope()), demands)
 
 
-def _count_lacking(leases: Leases, demands: list[Demand], *, reuses: bool) -> Mapping[str, int]:
+def _count_lacking(leases: Leases, demands: list[Demand]) -> Mapping[str, int]:
     """Return how many addresses each host's pool lacks. All hosts of an overlay share one, that of ""."""
     networks, wanted = leases.fleet.networks[leases.network], Counter[tuple[str, str]]()
     demands = [demand for demand in demands if demand.host in networks]
@@ -71,7 +71,9 @@ def _count_lacking(leases: Leases, demands: list[Demand], *, reuses: bool) -> Ma
         owned = Counter(
             lease["service"]
             for address, lease in leases.leases.items()
-            if lease["is_pin"] and is_in_pool(network, address) and (reuses or not lease["is_idle"])
+            if lease["is_pin"]
+            and is_in_pool(network, address)
+            and not (leases.skips_hosts and lease["is_idle"])
         )
         needed = sum(max(0, count - owned[service]) for (at, service), count in wanted.items() if at == pool)
         free = len([*islice(iter_free_addresses(network, leases.list_taken()), needed)])

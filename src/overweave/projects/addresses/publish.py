@@ -8,7 +8,7 @@ import time
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from overweave.agent.addresses.holders import hold_addresses
+from overweave.agent.addresses.holders import hold_addresses, remove_holders
 from overweave.agent.addresses.requests import survey_addresses, write_addresses
 from overweave.agent.model.addresses import AddressSurvey, Grants, Question, make_empty_survey
 from overweave.projects.survey.remote import NoPython, RemoteProject
@@ -75,11 +75,13 @@ def _publish(
             seconds=scope.seconds + SPARE_SECONDS,
         )
 
-    # First, since a translation would cut off the container that gets an unheld address. A holder that has
-    # failed may have taken long, and is not tried again in the middle of an update.
-    holding = [host for host in fleet.surveys if decided.has_other_holders(host, retries=not questions)]
-    context.each(holding, lambda host: project.call(context, host, hold_addresses, decided.held[host]))
+    # A translation would cut off the container that gets an unheld address, so holders come first, and go
+    # last. One that has failed may have taken long, and is not tried again in the middle of an update.
+    lacking = [host for host in fleet.surveys if decided.lacks_holders(host, retries=not questions)]
+    context.each(lacking, lambda host: project.call(context, host, hold_addresses, decided.held[host]))
     context.each(decided.list_outdated_hosts(), write_to_host)
+    surplus = filter(decided.has_surplus_holders, fleet.surveys)
+    context.each(surplus, lambda host: project.call(context, host, remove_holders, decided.held[host]))
     return decided.grants
 
 

@@ -96,7 +96,7 @@ def _translate(
     }
 
 
-def choose_holders(leases: Leases, *, skips_hosts: bool) -> Iterator[tuple[str, Pin]]:
+def choose_holders(leases: Leases) -> Iterator[tuple[str, Pin]]:
     """Yield each vacant address that Docker might give away, with the host that is to hold it."""
     attached, networks = leases.fleet.list_attached(leases.network), leases.fleet.networks[leases.network]
     present = {e["address"]: host for host, e in attached if e["holds_for"] == leases.project}
@@ -105,7 +105,7 @@ def choose_holders(leases: Leases, *, skips_hosts: bool) -> Iterator[tuple[str, 
             continue
         able = [host for host, network in networks.items() if can_choose(network, address)]
         # A swarm keeps the addresses of a node that is down, and a skipped host may have the holder.
-        if address not in present and (skips_hosts or not able):
+        if address not in present and (leases.skips_hosts or not able):
             able = [host for host in able if not networks[host]["is_overlay"] or host == lease["host"]]
         placed = leases.placement["services"].get(lease["service"], ())
         if host := present.get(address) or next((h for h in (*placed, *able) if h in able), ""):

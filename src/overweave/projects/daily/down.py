@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from overweave.agent.project.one_offs import remove_one_offs
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
+from overweave.projects.addresses.decisions import AddressScope
 from overweave.projects.addresses.steps import TranslateAddresses
 from overweave.projects.steps.records import RecordPlacement
 from overweave.projects.steps.services import RemoveProjectVolumes, RemoveServices, ServiceStep
@@ -34,7 +35,7 @@ def list_absent_hosts(states: States) -> list[str]:
 
 
 def plan_down(
-    name: str, states: States, *, volumes: bool, one_offs: OneOffs | None = None
+    name: str, states: States, *, volumes: bool, one_offs: OneOffs | None = None, has_all_hosts: bool = True
 ) -> Iterator[Stage]:
     """Yield the stages that remove a project's containers, in the reverse order of their start."""
     project, placement, why = RemoteProject(name), find_placement(states), f"{name} goes down"
@@ -79,8 +80,9 @@ def plan_down(
                 if own
             ),
         )
-    if recorded and (found or not all(record["placement"]["is_down"] for record in recorded.values())):
-        yield Stage("addresses", (TranslateAddresses(next(iter(recorded)), why, project),))
+    if addressed := [host for host, state in states.items() if state.has_addresses]:
+        scope = AddressScope(has_all_hosts=has_all_hosts)
+        yield Stage("addresses", (TranslateAddresses(addressed[0], why, project, scope),))
     if volumes:
         yield Stage(
             "volumes", tuple(RemoveProjectVolumes(host, "--volumes asks for it", project) for host in states)

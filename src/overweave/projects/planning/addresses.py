@@ -22,6 +22,7 @@ class AddressPlanner:
             fixed={name: fixed.get(name, []) for name in summary.network_names.values()},
             has_all_hosts=not decided.intent.away,
             seconds=decided.intent.seconds + decided.intent.drain,
+            began=decided.intent.time,
         )
 
     @cached_property

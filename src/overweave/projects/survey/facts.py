@@ -79,6 +79,7 @@ class HostState:
     """One project on one host. Only `up` gathers the fields after ``drain``.
 
     - ``damage``: why the host's record can't be read. ``record`` is then empty.
+    - ``has_addresses``: it may still have translations or holders here.
     - ``drain``: the host's mark, if it is drained.
     - ``images``: by name, and those of the containers also by ID.
     - ``inputs``: each service's present `Started.inputs`.
@@ -96,6 +97,7 @@ class HostState:
     containers: tuple[ServiceContainer, ...] = ()
     data: Mapping[str, DataState] = field(default_factory=dict)
     damage: str = ""
+    has_addresses: bool = False
     drain: Drain | None = None
     images: Mapping[str, HostImage] = field(default_factory=dict)
     inputs: Mapping[str, str] = field(default_factory=dict)
@@ -175,6 +177,7 @@ def survey_host(run: Session | StepContext, host: str) -> HostProjects:
                 records.get(name) or make_empty_record(),
                 tuple(containers.get(name, ())),
                 damage=to_safe_line(damage.get(name, "")),
+                has_addresses=name in survey["addressed"],
                 drain=projects.drain,
             )
     return projects
