@@ -61,7 +61,6 @@ def await_cure(site, proxy, address):
     await_metric(site.bed, "host1", f"probe_failed.*{labels}")
     report = check(site)
     (found,) = (finding for finding in list_errors(report) if finding["check"] == "containers.calls")
-    print(found, report["seconds"])
     assert found["seen"].startswith(f"{proxy} keeps calling {address}:8000")
     (command,) = find_commands(found["fix"])
     return command
@@ -89,6 +88,47 @@ def move_server_of_no_project(site):
     site.on(2, "docker rm -f api-3")
 
 
+def find_web(site, number=2):
+    return site.on(number, "docker ps -f name=site-web --format '{{.Names}}'").strip()
+
+
+def trace(site, *words):
+    return site.bed.run("trace", *site.hosts, "nginx", *words)
+
+
+def update_and_trace(site):
+    former = read_address(site, 2, find_web(site))
+    site.write({".env": "V=2\n"})
+    site.up().ok()
+    web = find_web(site)
+    present = read_address(site, 2, web)
+    assert f"{former} is translated to {present}, {web} on" in trace(site, "web").ok().out
+    report = json.loads(trace(site, former, "--port=8000", "--capture", "--json", "-").ok().out)
+    assert (report["there"]["address"], report["port"]["ok"]) == (present, True)
+    assert [(one["address"], one["target"]) for one in report["translations"]] == [(former, present)]
+    vacant = trace(site, f"{former.rpartition('.')[0]}.200")
+    assert (vacant.status, "no path" in vacant.out) == (1, True)
+
+    # Without a health check, the service stops first. The client's calls meanwhile are in vain.
+    (site.folder / "compose.yaml").write_text(SITE.replace("healthcheck:", "x-unused:"))
+    for places in ((), site.place(web=3)):
+        said = site.up(*places).ok().out
+        assert "keeps calling" not in said
+    await_page(site, PROXY)
+    assert_green(site)
+
+
+def recreate_by_hand(site):
+    """Compose knows nothing of the pin, so Docker chooses another address."""
+    site.on(1, f"docker exec {PROXY} nginx -c /nginx.conf -s reload")
+    address = read_address(site, 3, find_web(site, 3))
+    site.on(3, "docker compose up -d --force-recreate --no-deps web")
+    assert await_cure(site, PROXY, address) == "overweave repair"
+    site.bed.run("repair", *site.hosts, "--yes").ok()
+    await_page(site, PROXY)
+    assert_green(site)
+
+
 @pytest.mark.parametrize("backend", ["swarm", "routed"])
 def test_client_of_a_vacant_address_is_named_until_it_is_cured(tmp_path, backend):
     with create_project_bed(CURRENT, tmp_path) as bed:
@@ -98,5 +138,6 @@ def test_client_of_a_vacant_address_is_named_until_it_is_cured(tmp_path, backend
         (site.folder / "compose.yaml").write_text(SITE)
         site.up(f"--backend={backend}", "--monitor", *site.place(nginx=1, web=2)).ok()
         await_page(site, PROXY)
-        print(bed.do("host1", "systemd-analyze security overweave-monitor | tail -1"))
+        update_and_trace(site)
+        recreate_by_hand(site)
         move_server_of_no_project(site)

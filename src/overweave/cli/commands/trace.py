@@ -23,7 +23,7 @@ TRACE_OPTIONS = READING.plus("svg")
             "the sending container, given by its name, an id prefix, its Compose service, or HOST:NAME"
         ),
         "target": (
-            "the receiving container, given like SOURCE or by a network alias; a swarm service works, too"
+            "the receiving container, given like SOURCE, by a network alias or an address; or a swarm service"
         ),
         "port": "also try this port of the target, as in 5432 or 53/udp",
         "network": "the network to follow, if the two containers share several",

@@ -180,8 +180,36 @@ def list_alias_replicas(
     """Return the running containers that have the DNS name ``reference`` on the networks of ``client``, or
     only on ``network``. ``HOST:NAME`` searches only that host."""
     host, _, name = reference.rpartition(":")
+    reachable = _list_reachable_attachments(session, client, network, [host] if host else session.fleet.names)
+
+    def find_replicas_on_host(host_name: str) -> list[Replica]:
+        """Return one host's containers that have the wanted DNS name on a network of the client."""
+        with_dns = [attachment for attachment in reachable[host_name] if attachment.has_dns]
+        aliases = inspect_aliases(session.hosts[host_name].engine, with_dns)
+        return [_to_replica(host_name, one) for one in with_dns if name.lower() in one.names(aliases)]
+
+    found = session.each(reachable, find_replicas_on_host).all()
+    return [backend for host_backends in found.values() for backend in host_backends]
+
+
+def list_peers(session: Session, client: ContainerFact, network: str = "") -> list[Replica]:
+    """Return the running containers on the networks of ``client``, or only on ``network``."""
+    reachable = _list_reachable_attachments(session, client, network, session.fleet.names)
+    return [_to_replica(host, one) for host, attachments in reachable.items() for one in attachments]
+
+
+def _to_replica(host: str, attachment: Attachment) -> Replica:
+    return Replica(
+        host, attachment.container, attachment.network_name, attachment.address, attachment.project
+    )
+
+
+def _list_reachable_attachments(
+    session: Session, client: ContainerFact, network: str, hosts: Collection[str]
+) -> Mapping[str, list[Attachment]]:
+    """Return each host's running attachments to the networks of ``client``, or only to ``network``."""
     network_ids = {e.network: e.network_id for e in client.endpoints if network in ("", e.network)}
-    running = _list_running_attachments(session, [host] if host else session.fleet.names)
+    running = _list_running_attachments(session, hosts)
     identify = cache(partial(identify_host_network, session))
 
     def is_on_client_network(host_name: str, attachment: Attachment) -> bool:
@@ -192,28 +220,9 @@ def list_alias_replicas(
             host_name, attachment.network
         )
 
-    def find_replicas_on_host(host_name: str) -> list[Replica]:
-        """Return one host's containers that have the wanted DNS name on a network of the client."""
-        reachable = [
-            attachment
-            for attachment in running[host_name]
-            if attachment.has_dns and is_on_client_network(host_name, attachment)
-        ]
-        aliases = inspect_aliases(session.hosts[host_name].engine, reachable)
-        named = (attachment for attachment in reachable if name.lower() in attachment.names(aliases))
-        return [
-            Replica(
-                host_name,
-                attachment.container,
-                attachment.network_name,
-                attachment.address,
-                attachment.project,
-            )
-            for attachment in named
-        ]
-
-    found = session.each(running, find_replicas_on_host).all()
-    return [backend for host_backends in found.values() for backend in host_backends]
+    return session.each(
+        running, lambda host: [one for one in running[host] if is_on_client_network(host, one)]
+    ).all()
 
 
 def identify_host_network(session: Session, host: str, network_id: str) -> str:

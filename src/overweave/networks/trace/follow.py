@@ -37,11 +37,13 @@ def follow_path(
     *,
     watch: bool,
     port: Port | None = None,
+    called: str = "",
 ) -> Trace:
     """Trace and ping both directions between the two containers ``ends``, on the first of their ``shared``
     networks, and return ``result`` with the paths.
 
-    ``watch`` also captures the pings on each interface. ``port`` is probed if it is given.
+    ``watch`` also captures the pings on each interface. ``port`` is probed if it is given. The source sends
+    to the address ``called``, which it may translate, or else to the target's own.
     """
     endpoint, *others = shared
     session.progress("", f"reading the path on network {endpoint.network}")
@@ -58,7 +60,7 @@ def follow_path(
     traced = _add_both_paths(session, result, pair, network)
     session.progress("", "sending real packets in both directions" + (", and watching them" if watch else ""))
     captured, echo_forward, echo_back = _ping_both_directions(
-        session, pair, list_capture_namespaces(traced) if watch else ()
+        session, pair, list_capture_namespaces(traced) if watch else (), called
     )
     traced = add_echo_results(traced, echo_forward, echo_back)
     if traced.arrives and traced.broken:
@@ -73,7 +75,7 @@ def follow_path(
     traced = policy.add_ping_verdicts(traced, *pair)
     if port:
         traced = policy.add_port_verdict(
-            traced, check_port(session, ends[0], ends[1], network.id, port), *pair
+            traced, check_port(session, ends[0], ends[1], network.id, port, called), *pair
         )
     return traced if captured is None else add_capture_results(traced, captured, pair[0].side.port)
 
@@ -123,7 +125,7 @@ def gather_ends(session: Session, ends: Sequence[ContainerFact], network_id: str
 
 
 def _ping_both_directions(
-    session: Session, pair: tuple[PathEnd, PathEnd], watched: tuple[NamespaceRef, ...]
+    session: Session, pair: tuple[PathEnd, PathEnd], watched: tuple[NamespaceRef, ...], called: str
 ) -> tuple[Capture | None, EchoResult, EchoResult]:
     """Ping between two containers in both directions, and return (capture, forward result, return result).
 
@@ -132,16 +134,14 @@ def _ping_both_directions(
     first, second = pair
     token = secrets.token_hex(8)
     if not watched:
-        ends = (pair, pair[::-1])
-        forward, back = (
-            session.each((0, 1), lambda n: _ping_one_direction(session, *ends[n], token)).all().values()
-        )
+        ends = ((first, second, token, called), (second, first, token, ""))
+        forward, back = session.each((0, 1), lambda n: _ping_one_direction(session, *ends[n])).all().values()
         return None, forward, back
     answers: list[EchoResult] = []
     captured = capture.capture_packets(
         session.hosts,
         watched,
-        lambda: answers.append(_ping_one_direction(session, first, second, token)),
+        lambda: answers.append(_ping_one_direction(session, first, second, token, called)),
         token=token,
         port=first.side.port,
         clock=session.clock,
@@ -150,13 +150,15 @@ def _ping_both_directions(
     return captured, answers[0], _ping_one_direction(session, second, first, secrets.token_hex(8))
 
 
-def _ping_one_direction(session: Session, source: PathEnd, target: PathEnd, token: str) -> EchoResult:
+def _ping_one_direction(
+    session: Session, source: PathEnd, target: PathEnd, token: str, called: str = ""
+) -> EchoResult:
     """Send small and full-size pings from one container to the other. ``token`` marks the packets for a
     capture."""
     return echo.send_echoes(
         session.hosts[source.side.host],
         source.container.sandbox,
-        target.endpoint.address,
+        called or target.endpoint.address,
         size=get_max_packet_size(source),
         token=token,
         clock=session.clock,

@@ -219,6 +219,21 @@ class ServiceCalls:
 
 
 @frozen
+class Translation:
+    """An address that the source container sends to another, ``target``, on behalf of a project.
+
+    - ``expires``: whether it ends by itself, as one does that hides a container during an update.
+    - ``container``: the one that has ``target``, as ``NAME on HOST``; "" if none has.
+    """
+
+    address: str
+    target: str
+    project: str
+    expires: bool
+    container: str = ""
+
+
+@frozen
 class Trace:
     """The result of `overweave trace`: the paths between two containers, in both directions.
 
@@ -232,6 +247,7 @@ class Trace:
     - ``cause``: the fault of a lower layer that cuts the two hosts apart, if one was found.
     - ``uses_store``: whether either host's engine has a cluster store (Consul or etcd).
     - ``forbidden_port``: the port probe's packet, if the network policy forbids it.
+    - ``translations``: those in the source that lead from or to the target.
     """
 
     source: str
@@ -249,6 +265,7 @@ class Trace:
     cause: Finding | None = None
     uses_store: bool = False
     forbidden_port: ForbiddenPacket | None = None
+    translations: tuple[Translation, ...] = ()
 
     @property
     def ways(self) -> Iterator[TracedPath]:

@@ -83,26 +83,32 @@ def parse_port(text: str) -> Port:
 
 
 def check_port(
-    session: Session, source: ContainerFact, target: ContainerFact, network_id: str, port: Port
+    session: Session,
+    source: ContainerFact,
+    target: ContainerFact,
+    network_id: str,
+    port: Port,
+    called: str = "",
 ) -> PortCheck:
     """Probe a port of the target from the source over a shared network, with a SYN whose connection is never
-    completed, or with empty datagrams."""
+    completed, or with empty datagrams. They go to the address ``called``, or else to the target's own."""
     source_endpoint, target_endpoint = source.endpoint(network_id), target.endpoint(network_id)
     assert source_endpoint is not None
     assert target_endpoint is not None
     session.progress("", f"trying {port}")
     check = gather_listening_sockets(session, target, PortCheck(port, target_endpoint.address))
     source_netns, target_netns = Netns(source.host, source.sandbox), Netns(target.host, target.sandbox)
+    called = called or target_endpoint.address
     if port.protocol == UDP:
-        return probe_udp_port(session, check, source_netns, target_netns, source_endpoint.address)
+        return probe_udp_port(session, check, source_netns, target_netns, source_endpoint.address, called)
     results = send_probes(
         session,
-        {source_netns: SynRequest(probes={(target_endpoint.address, port.number): 1})},
+        {source_netns: SynRequest(probes={(called, port.number): 1})},
         {target_netns: target.name},
     )
     if problem := results.by_spot[source_netns].problem:
         return replace(check, problem=problem)
-    (probe,) = results.by_spot[source_netns].probes[target_endpoint.address, port.number]
+    (probe,) = results.by_spot[source_netns].probes[called, port.number]
     arrives = bool(probe.task or probe.answer == OPEN) if results.watched else None
     return replace(check, arrives=arrives, answer=probe.answer)
 
@@ -128,7 +134,12 @@ def parse_listening_sockets(check: PortCheck, table: str) -> PortCheck:
 
 
 def probe_udp_port(
-    session: Session, check: PortCheck, source_netns: Netns, target_netns: Netns, source_address: str
+    session: Session,
+    check: PortCheck,
+    source_netns: Netns,
+    target_netns: Netns,
+    source_address: str,
+    called: str = "",
 ) -> PortCheck:
     """Send datagrams from one container's namespace while watching in the other's, and return ``check`` with
     whether they arrived or were refused."""
@@ -152,7 +163,7 @@ def probe_udp_port(
     clock, cancel = session.clock, session.cancel
     with start_agent(target_netns, "watch", source_address) as watcher:
         watching = wait_for_stage(watcher, READY, PROBE_TIMEOUT_SECONDS, clock, cancel)
-        with start_agent(source_netns, "send", check.address) as sender:
+        with start_agent(source_netns, "send", called or check.address) as sender:
             if not wait_for_stage(sender, BYE, PROBE_TIMEOUT_SECONDS, clock, cancel):
                 return replace(
                     check, problem=f"that needs Python on {source_netns.host}, and a running container"

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
 from overweave.core.errors import EngineError, UsageError
+from overweave.core.parallel import start_in_background
 from overweave.core.protocols import Activity
 from overweave.overlay.probing.syn_verdicts import format_sorted_names
 from overweave.overlay.session import Session
+from overweave.remote.facts.base.parsing import normalize_ipv4
 from overweave.remote.facts.docker import containers
 from overweave.remote.facts.docker.containers import ContainerFact, ListedContainer
 
@@ -25,6 +28,7 @@ from .follow import follow_path
 from .model import NoPathReason, Trace
 from .port import Port
 from .tracer import load_tracers
+from .translations import add_translations, find_addressee, read_translations
 
 
 def run_trace(
@@ -37,7 +41,7 @@ def run_trace(
     port: Port | None = None,
 ) -> Trace:
     """Trace the path between two containers, with real packets in both directions. `choose_container` finds
-    the containers. A target that is no container's name may be a service or an alias.
+    the containers. A target that is no container's name may be a service, an alias or an address.
 
     ``network`` selects a network if they share several. ``watch`` also captures the packets on each
     interface, and ``port`` is a port to probe. Changes nothing on the hosts. Raises `UsageError` for an
@@ -57,6 +61,13 @@ def run_trace(
         return to_service.trace_to_service(
             session, first, *services[target], network=network, watch=watch, port=port
         )
+    get_translations = start_in_background(partial(read_translations, session, first))
+    if called := "" if is_container else normalize_ipv4(target):
+        addressee = find_addressee(session, first, called, network, get_translations())
+        if isinstance(addressee, NoPathReason):
+            stopped = Trace(f"{first.name} on {first.host}", called, stopped=addressee)
+            return add_translations(session, stopped, first, get_translations(), called)
+        target, network = addressee.word, addressee.network
     try:
         second, alias = _find_target(session, first, target, network, listed, unavailable)
     except UsageError as e:
@@ -70,7 +81,8 @@ def run_trace(
     shared = find_shared_endpoints(first, second, alias.backends[0].network if alias else network)
     if isinstance(shared, NoPathReason):
         return replace(empty, stopped=shared)
-    return follow_path(session, empty, (first, second), shared, watch=watch, port=port)
+    traced = follow_path(session, empty, (first, second), shared, watch=watch, port=port, called=called)
+    return add_translations(session, traced, first, get_translations(), called)
 
 
 def _find_target(

@@ -27,6 +27,7 @@ def trace_to_json(result: Trace) -> JsonObject:
         cause=cause,
         notes=result.notes,
         policy=result.forbidden,
+        translations=result.translations,
     )
 
 

@@ -1,10 +1,12 @@
-"""What a trace found out about the target's name and port, in words."""
+"""What a trace found out about the target's name, addresses and port, in words."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
+from overweave.core.grouping import group_by_key
 from overweave.networks.trace.find_container import ResolvedAlias
+from overweave.networks.trace.model import Translation
 from overweave.networks.trace.port import TCP, PortCheck
 from overweave.overlay.probing.syn_probes import CLOSED
 from overweave.overlay.probing.syn_verdicts import MAX_LISTED_NAMES, format_sorted_names
@@ -30,6 +32,15 @@ def describe_alias(alias: ResolvedAlias) -> Iterator[str]:
         yield f"the client's DNS gives {format_sorted_names(alias.resolved or ()) or 'no address'} for it"
     elif unknown := (alias.resolved or frozenset()) - {backend.address for backend in alias.backends}:
         yield f"the client's DNS also gives {format_sorted_names(unknown)}"
+
+
+def describe_translations(translations: Iterable[Translation]) -> Iterator[str]:
+    """Yield a line for each address to which the source container sends others."""
+    groups = group_by_key(((t.target, t.container, t.expires), t.address) for t in translations)
+    for (target, container, expires), addresses in groups.items():
+        subject = f"{format_sorted_names(addresses)} {'are' if addresses[1:] else 'is'}"
+        until = ", while an update hides a container" if expires else ""
+        yield f"{subject} translated to {target}, {container or 'which no container has'}{until}"
 
 
 def describe_port_check(check: PortCheck) -> str:

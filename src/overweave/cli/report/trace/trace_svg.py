@@ -14,7 +14,7 @@ from overweave.core.printable import to_safe_line
 from overweave.networks.trace.model import Hop, HopKind, NamespaceRef, Trace, TracedPath
 
 from .trace_policy import describe_forbidden_packet
-from .trace_port import describe_alias, describe_port_check
+from .trace_port import describe_alias, describe_port_check, describe_translations
 from .trace_text import describe_capture, describe_ping, describe_service_calls, format_trace_verdict
 
 NODE_WIDTH, NODE_HEIGHT, GAP = 330, 50, 16
@@ -273,6 +273,7 @@ def _list_footer_paragraphs(result: Trace) -> Iterator[tuple[str, str]]:
         yield "good" if calls.verdict.ok else "bad", describe_service_calls(calls)
     if alias := result.alias:
         yield from (("soft" if alias.ok else "bad", line) for line in describe_alias(alias))
+    yield from (("soft", line) for line in describe_translations(result.translations))
     if port := result.port:
         yield "good" if port.ok else "bad", describe_port_check(port)
     yield from (

@@ -17,7 +17,7 @@ from overweave.networks.trace.model import Hop, HopKind, NamespaceRef, ServiceCa
 from overweave.overlay.probing.syn_verdicts import is_failed_verdict
 
 from .trace_policy import describe_forbidden_packet, format_policy_verdict
-from .trace_port import describe_alias, describe_port_check, format_port_verdict
+from .trace_port import describe_alias, describe_port_check, describe_translations, format_port_verdict
 
 MAX_WIDTH = 80
 LABEL_WIDTH = 9
@@ -96,6 +96,8 @@ def _render_trace_lines(result: Trace, glyphs: Glyphs, width: int) -> Iterator[T
         style = "bold red" if not result.alias.ok else "yellow" if len(result.alias.projects) > 1 else ""
         for index, line in enumerate(describe_alias(result.alias)):
             yield _render_labelled_line("name" if index == 0 else "", line, style)
+    for index, line in enumerate(describe_translations(result.translations)):
+        yield _render_labelled_line("address" if index == 0 else "", line)
     if result.port is not None:
         yield _render_labelled_line(
             "port", describe_port_check(result.port), _choose_result_style(result.port.ok)

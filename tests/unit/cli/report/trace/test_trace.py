@@ -40,7 +40,8 @@ from overweave.networks.trace.build import (
 from overweave.networks.trace.capture import Capture
 from overweave.networks.trace.common_network import find_shared_endpoints
 from overweave.networks.trace.echo import EchoCount, EchoResult
-from overweave.networks.trace.model import Trace
+from overweave.networks.trace.model import Trace, Translation
+from overweave.networks.trace.translations import mark_diverted_target
 from overweave.remote.facts.docker.containers import ContainerEndpoint
 from overweave.remote.facts.net.namespaces import FdbEntry
 
@@ -59,6 +60,26 @@ def render_trace_text(result, encoding="utf-8", width=80):
 def make_pathless_trace():
     ends = make_container(1), make_container(2, mode="host", endpoints=())
     return Trace("web on host1", "db on host2", stopped=find_shared_endpoints(*ends))
+
+
+def test_translations_are_shown_by_their_target():
+    idle = [Translation(f"10.0.1.{n}", "10.0.1.253", "shop", False, "db on host2") for n in (252, 254)]
+    result = replace(make_trace(), translations=tuple(idle))
+    line = "address  10.0.1.252, 10.0.1.254 are translated to 10.0.1.253, db on host2"
+    assert line in render_trace_text(result).splitlines()
+    assert line.removeprefix("address  ") in trace_svg.render_trace_svg(result)
+    assert [t["address"] for t in trace_data.trace_to_json(result)["translations"]] == [
+        t.address for t in idle
+    ]
+
+
+@pytest.mark.parametrize("expires", [False, True])
+def test_lasting_translation_of_the_target_itself_fails_although_pings_are_answered(expires):
+    result = make_trace()
+    diverted = Translation(result.there.address, "10.0.1.253", "shop", expires)
+    result = mark_diverted_target(replace(result, translations=(diverted,)))
+    assert result.ok == expires
+    assert ("`overweave repair`" in render_trace_text(result)) != expires
 
 
 def test_healthy_trace_shows_hops_return_path_and_verdict():
