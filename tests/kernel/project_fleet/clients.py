@@ -62,6 +62,7 @@ class Clients:
     def __init__(self, broken, network=None):
         self.broken, self.network, self.runs = broken, network, []
         self.untold, self.lost_host, self._settled, self._doubts = set(), "", set(), []
+        self._hosts = set()
         # Hosts work in parallel.
         self._lock = threading.Lock()
         if network:
@@ -122,10 +123,7 @@ class Clients:
             for address, target in client.read_targets().items():
                 owner, reached = owners.get(address), owners.get(target["address"])
                 if owner and owner.is_serving and not target["expires"] and client.is_alive:
-                    # Clients leave a container for good just before it is stopped, which may be cut off.
-                    owner.is_given_up |= bool(
-                        owner is not new and reached and reached.service == owner.service
-                    )
+                    owner.is_given_up |= owner is not new and self._is_succeeded(owner, target["address"])
                     if not owner.is_given_up:
                         self._note(f"{client} sends {address}, where {owner} serves, to {target['address']}")
                 known = client.remembered.get(address)
@@ -135,11 +133,26 @@ class Clients:
                     if not known.is_loose:
                         self._blame(meant, f"{client} sends {address} of {known} to {reached}")
 
+    def _is_succeeded(self, run, address):
+        """Return whether another container of a run's service is at an address, or about to be.
+
+        Clients leave a container for good just before it is stopped, which may be cut off, and when its
+        service leaves a skipped host.
+        """
+        own = (c for c in self.network.list_members() if (c.project, c.service) == run.service)
+        endpoints = (c.endpoints.get(self.network.name) for c in own if c is not run.container)
+        is_skipped = run.host not in self._hosts
+        return any(
+            address in endpoint.addresses.values() or (is_skipped and address in endpoint.asked.values())
+            for endpoint in filter(None, endpoints)
+        )
+
     @contextlib.contextmanager
     def watch(self, hosts, *projects):
         """Watch a command on some hosts. Unless the block raises, it must have put these projects in order,
         and those of which it has started anything."""
         self.settle()
+        self._hosts = {host.name for host in hosts}
         before, count = self.living, len(self.runs)
         existing = self.network.list_members() if self.network else ()
         try:
@@ -152,7 +165,7 @@ class Clients:
         for run in (run for run in started if run.is_alive and run.container not in existing):
             self._examine_successor(run, before)
         for name in {*projects, *(run.project for run in started)} if self.network else ():
-            self.examine_routes(name, hosts)
+            self._examine_routes(name)
 
     def settle(self, *, has_succeeded=False):
         """Decide which of the addresses that were vacated since the last call are loose."""
@@ -177,17 +190,17 @@ class Clients:
         elif pins and run.addresses not in pins and update.get("order") != "start-first":
             self._note(f"{run} has {run.addresses}, and its predecessor had {pins}")
 
-    def examine_routes(self, project, hosts):
-        """Examine where the clients on some hosts get when they call what they remember of a project."""
+    def _examine_routes(self, project):
+        """Examine where the addresses of a project lead that clients on the command's hosts remember."""
         self.untold.discard(project)
-        servers = (run for run in self.runs if run.is_serving and run.host != self.lost_host)
+        servers = [run for run in self.runs if run.is_serving and run.host != self.lost_host]
+        due = {run.service for run in servers if run.project == project and run.host in self._hosts}
         serving = {address: run.service for run in servers for address in run.addresses}
-        for client in (run for run in self.living if run.host in {host.name for host in hosts}):
+        for client in (run for run in self.living if run.host in self._hosts):
             targets = client.read_targets()
             for address, known in client.remembered.items():
                 reached = targets[address]["address"] if address in targets else address
-                is_due = known.project == project and known.service in serving.values() and not known.is_loose
-                if is_due and serving.get(reached) != known.service:
+                if known.service in due and not known.is_loose and serving.get(reached) != known.service:
                     self._note(f"{client} remembers {address} of {known}, and nothing serves at {reached}")
 
     def examine_down(self, project, hosts):

@@ -345,9 +345,9 @@ class History(Operator):
         before = self.list_ids(ROLES.keys() | {"api"})
         place = f"--place=blog={self.random.choice(self.hosts).name}"
         self.type_command(["up", "--project", "blog", place], cuts=0)
-        if self.task == "up" and self.list_ids(ROLES.keys() | {"api"}) != before:
+        if "blog" in self.typed and self.task == "up" and self.list_ids(ROLES.keys() | {"api"}) != before:
             self.broken.append("an update of the blog has touched the shop")
-        self.is_settled &= self.task == "up"
+        self.is_settled &= self.task == "up" and "blog" in self.typed
 
     def list_ids(self, services):
         containers = (container for host in self.hosts for container in host.engine.containers)
