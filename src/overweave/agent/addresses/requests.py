@@ -32,6 +32,7 @@ from overweave.agent.model.placement import STATE_FOLDER, locate_record
 from overweave.agent.project.frames import NOTE, send_frame
 from overweave.agent.project.project import HostProject, write_durably
 from overweave.agent.project.state import STOPPED, get_label, get_name, parse_time, read_records
+from overweave.agent.runtime.engine import EngineError
 from overweave.agent.runtime.serving import Withdrawals
 
 from .holders import remove_holders
@@ -80,8 +81,11 @@ class _Containers:
         self._withdrawals.refresh()
 
     def inspect(self, container_id: str) -> Any:
+        """Return a container's details; None if it is gone, or being removed."""
         if container_id not in self._details:
-            self._details[container_id] = self._engine.get(f"/containers/{container_id}/json")
+            self._details[container_id] = None
+            with contextlib.suppress(EngineError):
+                self._details[container_id] = self._engine.get(f"/containers/{container_id}/json")
         return self._details[container_id]
 
     @contextlib.contextmanager

@@ -78,7 +78,9 @@ class Leases:
         endpoint = owner.endpoint
         is_same = former is not None and former["service"] == endpoint["service"]
         is_pin = bool(former and former["is_pin"] and is_same and endpoint["is_asked"])
-        if endpoint["is_asked"] and not is_pin:
+        # In a swarm, a container that is just being removed looks as if it had asked for its address.
+        is_known = former is not None and former["container"] == endpoint["container"]
+        if endpoint["is_asked"] and not (is_pin or is_known):
             return None
         lease = Lease(
             service=endpoint["service"],
