@@ -10,8 +10,8 @@ service has had while it ran.
 6. `down` leaves no translation and no holder.
 
 Docker frees an address of its own choice as soon as the container stops. So 1 and 5 hold for such an address
-only if a successful command has vacated it. Otherwise it is *loose*. So is one that a container gets while
-its holder is stopped, as in a reboot, and 4 does not hold for that container.
+only if a successful command has vacated it, and while its service exists. Otherwise it is *loose*. So is one
+that a container gets while its holder is stopped, as in a reboot; 4 does not hold for that container.
 """
 
 from __future__ import annotations
@@ -170,10 +170,11 @@ class Clients:
     def settle(self, *, has_succeeded=False):
         """Decide which of the addresses that were vacated since the last call are loose."""
         self._examine_tables()
+        services = {(c.project, c.service) for c in self.network.list_members()} if self.network else ()
         for run in (run for run in self.runs if not (run.is_alive or run.is_pinned or run.is_loose)):
             if has_succeeded:
                 self._settled.add(run)
-            run.is_loose = run not in self._settled
+            run.is_loose = run not in self._settled or run.service not in services
             self.untold |= {run.project} if run.is_loose else set()
         for promise in (promise for run, promise in self._doubts if not run.is_loose):
             self._note(promise)
