@@ -23,6 +23,7 @@ from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.overlay.units.monitor import plan_monitor_program_update
 from overweave.projects.addresses.promises import find_small_networks
+from overweave.projects.hosts.addresses import update_translations
 from overweave.projects.planning.obstacles import (
     check_gateway_ports,
     find_missing_networks,
@@ -31,6 +32,7 @@ from overweave.projects.planning.obstacles import (
 from overweave.projects.planning.proxies import check_planned_proxies
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, make_plan
+from overweave.remote.steps.endpoints import ReattachContainer
 
 from .model import Networks
 from .plan import ChangePlan
@@ -98,6 +100,8 @@ def prepare_networks(session: Session, planned: ChangePlan, confirm: Callable[[P
             gathered=facts,
         ).whole
         work = NetworkWork(deployed.plan, deployed.matrix)
+        if any(isinstance(step, ReattachContainer) for step in deployed.plan.steps):
+            update_translations(session)
     if not shutting_out or (work.proof and work.proof.failed):
         return work
     for host in planned.lost_hosts:
