@@ -1,11 +1,16 @@
-"""Frees the containers of addresses that Docker has pinned in them. The boot units of a swarm run it.
+"""Frees containers of fixed addresses that keep them from starting. The boot units run it.
 
-A start that fails after the swarm has assigned an address leaves that address in the container, as if --ip
-had asked for it (measured with 28). Once another container has it, the start times out. Docker's API does not
-tell the two apart, and its own file does so only until that failure. So ``note`` reads the files before the
-engine starts, and ``release`` compares one with the notes before its container is started again.
+A container asks for an address for one of three reasons:
 
-Arguments: the action, the file of the notes, Docker's data directory, and for ``release`` a container's ID.
+- Its user wants that. The address always stays.
+- `up` has pinned it, and the project's book of addresses says so. It stays unless it can't be had.
+- Docker has pinned it by accident. A start that fails after the swarm has assigned an address leaves that
+  address in the container, as if --ip had asked for it (measured with 28). Docker's API does not tell this
+  from the others, and its own file does so only until that failure. So ``note`` reads the files before a
+  swarm's engine starts, and ``release`` compares one with the notes before its container is started again.
+
+Arguments: the action, the file of the notes, Docker's data directory, and for ``release`` a container's ID
+and a file for its `Attempts`. It imports no other module, whose changes would rewrite the unit on all hosts.
 """
 
 from __future__ import annotations
@@ -15,6 +20,7 @@ import glob
 import http.client
 import json
 import os
+import re
 import socket
 
 TYPE_CHECKING = False
@@ -22,7 +28,16 @@ if TYPE_CHECKING:
     from typing import Any
 
 ENGINE_SOCKET, ENGINE_SECONDS = "/var/run/docker.sock", 60
-ANCHOR_LABEL = "io.overweave.anchor"
+ANCHOR_LABEL, HOLD_LABEL = "io.overweave.anchor", "io.overweave.hold"
+BOOK_FOLDER = "/srv/overweave/.state"
+SWARM_ID_LENGTH = 25
+TIMEOUT = "context deadline exceeded"
+ADDRESS_ERROR = re.compile(f"{TIMEOUT}|(?<!bind: )address already in use", re.IGNORECASE)
+PATIENCE = 3
+"""How often a start may fail to get our pin. In a swarm, each try takes 20 s, and an engine that joins the
+gossip may hang for a minute. The boot unit makes five tries."""
+REMOVED = 3
+"""The exit status of ``release`` if the container is gone."""
 KEPT_SETTINGS = ("NetworkID", "Aliases", "Links", "DriverOpts", "GwPriority")
 
 
@@ -43,11 +58,16 @@ def get_asked_address(endpoint: Any) -> str:
     return str(asked.get("IPv4Address") or asked.get("IPv6Address") or "")
 
 
+def has_failed(container: Any) -> bool:
+    """Return whether a container's last start has failed."""
+    state = container.get("State") or {}
+    return bool(state.get("Error") and not state.get("Running"))
+
+
 def may_be_pinned(container: Any, endpoint: Any) -> bool:
     """Return whether the last start has failed, and nobody has connected the container by hand since: that
     leaves no ID of the network."""
-    state = container.get("State") or {}
-    return bool(state.get("Error") and not state.get("Running") and endpoint.get("NetworkID"))
+    return has_failed(container) and bool(endpoint.get("NetworkID"))
 
 
 def write_notes(path: str, root: str) -> None:
@@ -86,6 +106,9 @@ def forget_address(container_id: str, network: str, endpoint: Any) -> bool:
     # Until a worker has the network, a short name may stand for the beginning of another one's ID.
     if status == 200 and found["Name"] != network:
         return False
+    if status == 200 and found["Scope"] != "swarm":
+        # Only on a swarm's network do new settings replace the present ones.
+        call_engine("POST", f"/networks/{network}/disconnect", {"Container": container_id})
     settings = {key: endpoint[key] for key in KEPT_SETTINGS if endpoint.get(key)}
     if mac := endpoint.get("DesiredMacAddress"):
         settings["MacAddress"] = mac
@@ -93,23 +116,109 @@ def forget_address(container_id: str, network: str, endpoint: Any) -> bool:
     return call_engine("POST", f"/networks/{network}/connect", body)[0] == 200
 
 
-def release_addresses(path: str, root: str, container_id: str) -> None:
-    container = read_json(f"{root}/containers/{container_id}/config.v2.json")
-    name, labels = container.get("Name", "").lstrip("/"), (container.get("Config") or {}).get("Labels") or {}
-    # In a swarm, no anchor has a fixed address.
-    free = [*read_json(path).get(container_id, ()), labels.get(ANCHOR_LABEL)]
-    for network, endpoint in list_endpoints(container).items():
-        if not ((address := get_asked_address(endpoint)) and may_be_pinned(container, endpoint)):
+def get_labels(container: Any) -> dict[str, str]:
+    return (container.get("Config") or {}).get("Labels") or {}
+
+
+def is_our_pin(container: Any, network: str, address: str, books: str = BOOK_FOLDER) -> bool:
+    """Return whether `up` has given a container this address."""
+    labels = get_labels(container)
+    book = read_json(f"{books}/{labels.get('com.docker.compose.project')}.addresses")
+    with contextlib.suppress(LookupError, TypeError):
+        lease = book[network][address]
+        return bool(lease["is_pin"] and lease["service"] == labels["com.docker.compose.service"])
+    return HOLD_LABEL in labels
+
+
+def find_occupant(network: str, address: str, own_name: str) -> str:
+    """Return the name of another container that has an address, on any host; "" if the engine knows none."""
+    status, found = call_engine("GET", f"/networks/{network}?verbose=true")
+    if status != 200 or found["Name"] != network:
+        return ""
+    owners = [(entry["Name"], entry["IPv4Address"]) for entry in (found.get("Containers") or {}).values()]
+    for service in (found.get("Services") or {}).values():
+        owners += ((task["Name"], task["EndpointIP"]) for task in service["Tasks"] or ())
+    # Its own endpoint from before a power loss may still be listed.
+    return next((name for name, its in owners if its.partition("/")[0] == address and name != own_name), "")
+
+
+def is_anchor_running() -> bool:
+    """Return whether an anchor runs here, which shows that the control plane has begun to give addresses."""
+    status, running = call_engine("GET", "/containers/json")
+    return status == 200 and any(ANCHOR_LABEL in (entry.get("Labels") or {}) for entry in running)
+
+
+class Attempts:
+    """What this run of the boot unit has tried with a container that has our pins.
+
+    - ``count``: its failed starts, without the timeouts of a swarm that was not ready.
+    - ``freed``: the networks on which it has lost its pin. Docker may pin it there by accident, too.
+    """
+
+    def __init__(self, path: str) -> None:
+        self._path, saved = path, read_json(path)
+        self.count: int = saved.get("count", 0)
+        self.freed: list[str] = saved.get("freed", [])
+
+    def save(self) -> None:
+        with open(self._path, "w", encoding="utf-8") as file:
+            json.dump({"count": self.count, "freed": self.freed}, file)
+
+
+def explain_refusal(container: Any, network: str, address: str, attempts: Attempts) -> str:
+    """Return why a container can't have its address; "" as long as it may still get it.
+
+    A swarm answers with the same timeout if it is not ready, and if a dead node holds the address.
+    """
+    if occupant := find_occupant(network, address, container["Name"].lstrip("/")):
+        return f"{occupant} has it"
+    is_refused = attempts.count >= PATIENCE and ADDRESS_ERROR.search(container["State"]["Error"])
+    return f"{attempts.count} starts did not get it" if is_refused else ""
+
+
+def release_our_pins(container: Any, pins: dict[str, str], attempts: Attempts) -> int:
+    """Free a container of those ``pins``, by network, that can't be had. Return the exit status."""
+    name = container["Name"].lstrip("/")
+    for network, address in pins.items():
+        if not (why := explain_refusal(container, network, address, attempts)):
             continue
-        if network not in free:
+        if HOLD_LABEL in get_labels(container):
+            # It exists only for that address.
+            if call_engine("DELETE", f"/containers/{container['ID']}")[0] == 204:
+                print(f"removed {name}: it can't hold {address} on {network}: {why}")
+                return REMOVED
+        elif forget_address(container["ID"], network, list_endpoints(container)[network]):
+            attempts.freed.append(network)
+            print(f"{name} takes another address than {address} on {network}: {why}")
+    attempts.count += TIMEOUT not in container["State"]["Error"] or is_anchor_running()
+    attempts.save()
+    return 0
+
+
+def release_addresses(path: str, root: str, container_id: str, attempts: Attempts) -> int:
+    """Free a container whose last start has failed of the addresses that may be the cause. Return the exit
+    status."""
+    container = read_json(f"{root}/containers/{container_id}/config.v2.json")
+    name, pins = container.get("Name", "").lstrip("/"), {}
+    # In a swarm, no anchor has a fixed address.
+    free = [*read_json(path).get(container_id, ()), *attempts.freed, get_labels(container).get(ANCHOR_LABEL)]
+    for network, endpoint in list_endpoints(container).items():
+        if not ((address := get_asked_address(endpoint)) and has_failed(container)):
+            continue
+        if is_our_pin(container, network, address):
+            pins[network] = address
+        elif len(endpoint.get("NetworkID") or "") != SWARM_ID_LENGTH:
+            # Only a swarm pins by accident, and a connection by hand leaves no ID.
+            continue
+        elif network not in free:
             print(f"{name} asks for {address} on {network}, as it did before this boot")
         elif forget_address(container_id, network, endpoint):
             print(f"{name} no longer asks for {address} on {network}: a failed start had pinned it")
+    return release_our_pins(container, pins, attempts) if pins else 0
 
 
-def main(action: str, path: str, root: str, container_id: str = "") -> int:
+def main(action: str, path: str, root: str, container_id: str = "", attempts_file: str = "") -> int:
     if action == "note":
         write_notes(path, root)
-    else:
-        release_addresses(path, root, container_id)
-    return 0
+        return 0
+    return release_addresses(path, root, container_id, Attempts(attempts_file))

@@ -47,6 +47,7 @@ def render_boot_unit_files(own_address: str, peers: Mapping[str, str], root: str
         + read_bundled_script("remote/swarm-address.sh")
         + read_bundled_script("overlay/units/finish-boot.sh"),
         GOSSIP_SCRIPT: bundle_program("boot_gossip"),
+        ADDRESS_SCRIPT: bundle_program("pinned_addresses"),
         UNIT_FILE: render_template(
             "overlay/units/boot.service.j2",
             script=SCRIPT,
@@ -58,7 +59,6 @@ def render_boot_unit_files(own_address: str, peers: Mapping[str, str], root: str
         return files
     quoted_root = json.dumps(root, ensure_ascii=False).replace("%", "%%")
     return files | {
-        ADDRESS_SCRIPT: bundle_program("pinned_addresses"),
         PREPARE_FILE: render_template(
             "overlay/units/prepare.service.j2",
             script=SCRIPT,

@@ -8,9 +8,9 @@ folder=$(dirname "$0")
 export LC_ALL=C DOCKER_HOST=unix:///var/run/docker.sock
 unset DOCKER_CONTEXT
 notes=$folder/free-addresses.json
-addresses() { # ACTION ROOT [ID]
+addresses() { # ACTION ROOT [ID]: fails with 3 if it has removed that container
   [ ! "$python" ] || [ ! -e "$folder/pinned-addresses.py" ] ||
-    "$python" -I -S "$folder/pinned-addresses.py" "$1" "$notes" "$2" ${3:+"$3"}
+    "$python" -I -S "$folder/pinned-addresses.py" "$1" "$notes" "$2" ${3:+"$3" "$tried/$3.attempts"}
 }
 # A manager admits its workers a moment before it listens for their gossip, and a worker that is refused waits a minute
 # for its next try (every second power loss of two hosts). If it gets no refusal, TCP tries again after a second.
@@ -32,7 +32,7 @@ no_store=${OVERWEAVE_NO_STORE:-/run/systemd/system/docker.service.d/zzz-overweav
 tried=$(mktemp -d) || exit
 aside= aside_prefix=overweave-aside-
 trap '[ ! "$aside" ] || docker rename "$aside" "${aside#$aside_prefix}"; rm -rf "$tried"
-  [ ! -e "$folder/pinned-addresses.py" ] || gossip_refusals -D' EXIT
+  [ ! -e /etc/systemd/system/overweave-prepare.service ] || gossip_refusals -D' EXIT
 trap 'exit 143' TERM INT
 
 uptime() { cut -d. -f1 /proc/uptime; }
@@ -135,7 +135,8 @@ start() { # ID NAME
   case $why in *'failed get network namespace'*) forget_endpoints && return ;; esac
   [ "${count:-0}" -lt "$tries" ] || return
   echo $((${count:-0} + 1)) > "$tried/$1"
-  [ ! "$swarm" ] || addresses release "$root" "$1"
+  addresses release "$root" "$1"
+  [ $? != 3 ] || { did=1 && return; }
   said=$(timeout 90 docker start "$1" 2>&1 > /dev/null) || case $said in
   *"endpoint with name $2 already exists in network "*)
     on=${said#*" already exists in network "}

@@ -1,4 +1,4 @@
-"""Which addresses count as pinned by Docker, by the files that Docker 28 writes."""
+"""Which addresses count as pinned by Docker, by the files that Docker 28 writes, and which as ours."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from overweave.agent.gossip.pinned_addresses import write_notes
+from overweave.agent.gossip.pinned_addresses import HOLD_LABEL, is_our_pin, write_notes
 
 ASSIGNED = {"IPAMConfig": {"IPv4Address": "10.211.0.5"}, "IPAMOperational": True, "NetworkID": "n"}
 ASKED = ASSIGNED | {"IPAMOperational": False}
@@ -34,3 +34,24 @@ def test_notes_never_call_an_address_free_that_the_user_has_chosen(tmp_path, boo
         (tmp_path / "containers/one/config.v2.json").write_text(json.dumps(container))
         write_notes(str(tmp_path / "notes"), str(tmp_path))
     assert json.loads((tmp_path / "notes").read_text())["one"] == ["net"] * is_free
+
+
+WEB = {"com.docker.compose.project": "shop", "com.docker.compose.service": "web"}
+LEASE = {"service": "web", "is_pin": True}
+
+
+@pytest.mark.parametrize(
+    ("labels", "book", "is_ours"),
+    [
+        (WEB, {"net": {"10.0.1.9": LEASE}}, True),
+        ({HOLD_LABEL: "shop"}, {}, True),
+        (WEB, {"net": {"10.0.1.9": LEASE | {"is_pin": False}}}, False),
+        (WEB, {"net": {"10.0.1.9": LEASE | {"service": "admin"}}}, False),
+        (WEB, {"net": {"10.0.1.8": LEASE}, "other": {"10.0.1.9": LEASE}}, False),
+        ({}, {"net": {"10.0.1.9": LEASE}}, False),
+        (WEB, ["damaged"], False),
+    ],
+)
+def test_address_is_our_pin_only_if_the_book_gives_it_to_that_service(tmp_path, labels, book, is_ours):
+    (tmp_path / "shop.addresses").write_text(json.dumps(book))
+    assert is_our_pin({"Config": {"Labels": labels}}, "net", "10.0.1.9", str(tmp_path)) is is_ours

@@ -7,6 +7,7 @@ import pytest
 from overweave.core.command import CommandResult
 from overweave.overlay.units import boot_unit
 from overweave.remote.facts.installed.boot_unit import (
+    ADDRESS_SCRIPT,
     FOLDER,
     FORMER_GOSSIP_SCRIPT,
     GOSSIP_SCRIPT,
@@ -57,7 +58,7 @@ def test_boot_unit_install_and_removal_are_idempotent():
     assert boot_unit.plan_boot_unit_removal("b", BootUnit()) == []
     (step,) = boot_unit.plan_boot_unit_removal("b", BootUnit(WANTED_FILES, enabled=True))
     assert step == RemoveUnit(
-        "b", "the deployment created it", UNIT, (SCRIPT, GOSSIP_SCRIPT, UNIT_FILE), FOLDER
+        "b", "the deployment created it", UNIT, (SCRIPT, GOSSIP_SCRIPT, ADDRESS_SCRIPT, UNIT_FILE), FOLDER
     )
 
 
@@ -71,7 +72,7 @@ def test_legacy_perl_script_is_removed_and_restored_on_rollback():
     )
     assert f"\nrm -f {FORMER_GOSSIP_SCRIPT}\n" in install.change().words[2]
     assert f"printf %s perl > {FORMER_GOSSIP_SCRIPT}\n" in install.undo().text
-    assert f"\nrm -f {GOSSIP_SCRIPT}\n" in install.undo().text
+    assert f"\nrm -f {GOSSIP_SCRIPT} {ADDRESS_SCRIPT}\n" in install.undo().text
     assert FORMER_GOSSIP_SCRIPT in remove.files
 
 
