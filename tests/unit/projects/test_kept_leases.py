@@ -20,5 +20,7 @@ def test_asked_address_is_the_users_choice_only_in_another_container(container, 
         "networks": {"net": {"span": "10.0.1.0/24", "endpoints": [endpoint]}},
         "books": {"shop": {"net": {ADDRESS: LEASE | {"is_pin": False, "is_idle": False}}}},
     }
-    found = Leases(FleetAddresses({"a": survey}, 2), "shop", make_empty_record()["placement"], "net")
+    found = Leases(
+        FleetAddresses({"a": survey}, 2), "shop", make_empty_record()["placement"], "net", skips_hosts=False
+    )
     assert [address for address, lease in found.leases.items() if not lease["is_pin"]] == leased
