@@ -82,7 +82,7 @@ Each with a --help of its own:
   scripts/bench networks                        10 networks against none, 50 against 5, and broadcasts
   scripts/bench up                              `up` and a move of data, beside ssh with Compose and tar
   scripts/bench proxy TRAEFIK                   how soon Traefik has a route, and the fleet socket's memory
-  scripts/bench releases TRAEFIK                the requests that an update, a failure and a rollback lose
+  scripts/bench releases [TRAEFIK]              the requests that updates lose behind stock proxies
   scripts/bench day-two                         adding and removing a host, backup, restore and migration
 """
 

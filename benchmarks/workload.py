@@ -63,12 +63,14 @@ class Workload:
 
 
 @contextlib.contextmanager
-def deployed(hosts: int, subnet: str, *options: str, engine: str = ENGINE) -> Iterator[Workload]:
+def deployed(
+    hosts: int, subnet: str, *options: str, engine: str = ENGINE, checkout: Path | None = None
+) -> Iterator[Workload]:
     if bed.is_taken():
         sys.exit(f"a lab '{bed.NAME}' is up: `overweave lab.down --name {bed.NAME}` first")
     with bed.hosts(hosts, subnet, engine) as (fleet, inventory):
         workload = Workload(fleet, inventory, Lab.load(bed.NAME).hosts)
-        workload.must("deploy-overlay", "--yes", *options)
+        workload.must("deploy-overlay", "--yes", *options, checkout=checkout)
         yield workload
 
 
