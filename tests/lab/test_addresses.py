@@ -189,3 +189,13 @@ def test_slow_worker_keeps_no_server_of_its_host_down(bed):
     order = site.on(2, f"docker events --since 5m --until 0s -f event=start -f event=die --format {template}")
     lines = [line for line in order.splitlines() if line.endswith(("admin", "worker"))]
     assert lines[-4:] == ["die admin", "start admin", "die worker", "start worker"]
+
+
+def test_subnet_that_is_too_small_is_named_in_the_plan_and_all_containers_start(bed):
+    network = "networks: {default: {ipam: {config: [{subnet: 172.28.0.0/27, ip_range: 172.28.0.0/27}]}}}"
+    server = f"{{image: {clients.IMAGE}, scale: 16}}"
+    (site := Site(bed, "site")).write({"compose.yaml": f"services: {{web: {server}}}\n{network}\n"})
+    warning = "the subnet of network site_default is too small: 1 container"
+    assert warning in site.up("--backend=swarm", "--dry-run").ok().err
+    assert warning in site.up("--backend=swarm").ok().err
+    assert len(site.on(1, "docker compose ps -q").split()) == 16
