@@ -35,6 +35,7 @@ nav:
       - on-the-hosts.md
   - Check and fix:
       - check.md
+      - health.md
       - monitoring.md
       - troubleshooting.md
       - trace.md

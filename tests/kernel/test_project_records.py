@@ -2,11 +2,11 @@
 
 import json
 import re
-import sys
 
 import pytest
 from tests.kernel.project_fleet import tool
 from tests.kernel.test_project_data import Shop
+from tests.kernel.test_project_health import ask_monitor
 
 from overweave.agent.model.placement import DRAIN_FILE, FORMAT_VERSION, Drain, locate_record
 from overweave.agent.project.records import mark_host
@@ -17,12 +17,6 @@ from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.installed import projects as installed
 
 pytestmark = pytest.mark.kernel
-
-LIST_MISPLACEMENTS = """\
-from overweave.agent.project.state import list_misplacements
-from overweave.agent.runtime.engine import EngineClient
-print(*list_misplacements(EngineClient(5)), sep="\\n")
-"""
 
 
 @pytest.fixture
@@ -66,11 +60,9 @@ def test_check_and_monitor_report_the_damage_and_go_on(shop):
         ("placement.unmeasured", "c"),
         ("placement.missing", "c"),
     ]
-    shop.c.engine.locate("/mnt/monitor.py").write_text(LIST_MISPLACEMENTS)
-    shop.c.do(f"{sys.executable} /mnt/monitor.py > /mnt/found")
-    damage, stopped = shop.c.engine.locate("/mnt/found").read_text().splitlines()
+    damage, stopped = (line for _, _, line in ask_monitor(shop.c))
     assert "blog.json" in damage
-    assert "service db is placed here" in stopped
+    assert "service db of project shop is placed here" in stopped
 
 
 @pytest.mark.parametrize("damaged", ["a", "c", "abc"])

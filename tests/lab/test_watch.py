@@ -76,8 +76,8 @@ def test_watch_shows_failure_and_recovery_in_terminal_and_in_history(deployed):
     settings, screen = termios.tcgetattr(terminal), OutputReader(keyboard)
     streams = dict.fromkeys(("stdin", "stdout", "stderr"), terminal)
     with start_watch(deployed, "--since", "0", environment={"TERM": "xterm"}, **streams) as process:
-        screen.shows(r"\x1b\[Hhealthy: \d+ probes of 3 containers on 3 hosts passed")
-        screen.shows(r"host2 +ok +- +1 +monitor +healthy *\nhost3 +ok +ok +- +1 +watch +healthy")
+        screen.shows(r"\x1b\[Hhealthy: \d+ probes of 3 anchors on 3 hosts passed")
+        screen.shows(r"host2 +ok +- +0 +monitor +healthy *\nhost3 +ok +ok +- +0 +watch +healthy")
         deployed.drop("host2", "udp", 4789, "host1")
         deployed.drop("host3", "udp", 4789, "host1")
         screen.shows(r"\x1b\[HNOT healthy: \d probes failed on 3 of 3 hosts")

@@ -69,6 +69,7 @@ class Finding:
     - ``follows``: the outages of which it can be a symptom; None if the name of the check decides.
     - ``effects``: the findings that are grouped under this one as its symptoms.
     - ``containers``: the names by which `check: accept:` can single the finding out.
+    - ``log``: the last lines of a failing container's log and health check.
     """
 
     check: str
@@ -83,6 +84,7 @@ class Finding:
     follows: Outage | None = field(default=None, compare=False)
     effects: tuple[Finding, ...] = field(default=(), compare=False)
     containers: tuple[str, ...] = field(default=(), compare=False)
+    log: tuple[str, ...] = field(default=(), compare=False)
 
     def about(self, others: Iterable[str]) -> Finding:
         """Return a copy that also concerns the hosts ``others``."""

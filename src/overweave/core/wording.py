@@ -18,3 +18,9 @@ def join_first_items(items: Sequence[str], limit: int, separator: str = ", ") ->
 def split_comma_list(*texts: str) -> list[str]:
     """Return the words between the commas of an option's values."""
     return [word.strip() for text in texts for word in text.split(",") if word.strip()]
+
+
+def format_sources(containers: int, anchors: int) -> str:
+    """Return who has sent probes, as in "2 containers and 3 anchors"."""
+    counts = ((containers, "container"), (anchors, "anchor"))
+    return " and ".join(format_count(*count) for count in counts if count[0]) or "0 containers"

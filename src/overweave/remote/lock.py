@@ -21,6 +21,7 @@ from enum import StrEnum
 from functools import partial
 from random import uniform
 
+from overweave.agent.model import records
 from overweave.core.command import Change, CommandResult, change_script
 from overweave.core.errors import CommandFailed, ConnectionProblem, DeadlineExceeded, OverweaveError, Refused
 from overweave.core.frozen import frozen
@@ -37,7 +38,7 @@ from .facts.system.disks import RUN_FULL_HINT
 from .ssh.silence import SILENCE_SECONDS
 from .undo import ROLLBACK_ARGV
 
-LOCK_PATH = "/run/overweave/lock"
+LOCK_PATH = records.LOCK_PATH
 HEARTBEAT_SECONDS = 3.0
 HEARTBEAT_TIMEOUT_SECONDS = 20
 NOTICE_SECONDS = 5.0

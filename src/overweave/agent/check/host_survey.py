@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from overweave.agent.linux.listeners import list_tcp_listeners
 from overweave.agent.model.addresses import HOLD_LABEL
 from overweave.agent.model.records import PROBE_LABEL, RESERVED_ADDRESSES, SWARM_TASK_LABEL, is_ip
-from overweave.agent.project.state import list_misplacements
 from overweave.agent.runtime.engine import EngineClient, EngineError
 
 if TYPE_CHECKING:
@@ -58,7 +57,6 @@ class HostSurvey(NamedTuple):
     - ``pools``: how much of each address pool is in use.
     - ``skipped``: the parts of the survey for which the engine gave no answer, each with the reason.
     - ``connections``: the entries of the conntrack table, and their limit; 0 for none.
-    - ``misplaced``: the check, container and problem for each service that contradicts its placement.
     """
 
     mesh: tuple[MeshPort, ...] = ()
@@ -66,7 +64,6 @@ class HostSurvey(NamedTuple):
     pools: tuple[PoolUse, ...] = ()
     skipped: tuple[tuple[str, str], ...] = ()
     connections: tuple[int, int] = (0, 0)
-    misplaced: tuple[tuple[str, str, str], ...] = ()
 
 
 class HostSurveyor:
@@ -105,7 +102,6 @@ class HostSurveyor:
             collect_or_skip("an address pool", self._count_pool_usage(networks)),
             tuple(skipped),
             (_read_conntrack_number("count"), _read_conntrack_number("max")),
-            collect_or_skip("the placement", list_misplacements(self._engine)),
         )
 
     def _get_cached(self, path: str, reduce: Callable[[Any], Any]) -> Any:

@@ -95,6 +95,7 @@ class Survey(NamedTuple):
     - ``expected``: what the network policy should allow and deny; None on a host without a policy.
     - ``subnets``: the subnets of each network that spans the fleet, after its id.
     - ``addresses``: those of the gateways and of all running containers, also the ones that are not probed.
+    - ``serving``: see `Listing`.
     """
 
     containers: tuple[SurveyedContainer, ...] = ()
@@ -103,6 +104,7 @@ class Survey(NamedTuple):
     expected: PolicyExpectations | None = None
     subnets: tuple[tuple[str, tuple[str, ...]], ...] = ()
     addresses: tuple[str, ...] = ()
+    serving: tuple[str, ...] = ()
 
     @property
     def listing(self) -> Listing:
@@ -110,6 +112,7 @@ class Survey(NamedTuple):
         return Listing(
             tuple(endpoint for container in self.containers for endpoint in container.endpoints),
             tuple(port for container in self.containers for port in container.published),
+            self.serving,
         )
 
 

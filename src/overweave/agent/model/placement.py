@@ -12,7 +12,7 @@ from .data_keys import ANONYMOUS, parse_key
 from .releases import History, complete_history, make_empty_history
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
 ROOT = "/srv/overweave"
 STATE_FOLDER = f"{ROOT}/.state"
@@ -22,7 +22,6 @@ FORMAT_VERSION = 2
 """Raise it whenever a build that ignores a new field of the record would do harm: such a build then refuses
 the project. Format 1 has grown from 9 to 18 fields, so its readers can't be told apart."""
 NEWER_FORMAT = "a newer Overweave has written it"
-NOT_RUNNING, MISPLACED = "placement.missing", "placement.stray"
 OWN, PARTIAL, ARRIVED, LEFT = "own", "partial", "arrived", "left"
 """A host's marks on its copy of some data: a service has started on it; a release before `DataPlace` had
 begun to copy it; it was copied and verified; it is outdated. A mark says what `up` did, and not what lies
@@ -307,25 +306,6 @@ def locate_mount(record: ProjectRecord, source: str) -> str:
             return target + source[len(pinned) :]
     base = record["folder"] if is_within(source, "..") else record["pins"].get(".", record["folder"])
     return os.path.normpath(os.path.join(base, source))
-
-
-def find_misplacements(
-    placement: Placement, host: str, containers: Sequence[ServiceContainer]
-) -> Iterator[tuple[str, str, str]]:
-    """Yield the check, the service and the problem wherever a host's containers contradict the placement."""
-    for service, hosts in placement["services"].items():
-        own = [container for container in containers if container.service == service]
-        if host not in hosts:
-            if any(c.is_running and (c.has_volume or service in placement["stateful"]) for c in own):
-                yield MISPLACED, service, f"runs here with its own data, and is placed on {', '.join(hosts)}"
-            elif any(c.is_running for c in own) and host in placement["abandoned"].get(service, ()):
-                yield MISPLACED, service, f"still runs here, and is placed on {', '.join(hosts)}"
-        elif not (
-            placement["is_down"]
-            or service in placement["jobs"]
-            or any(c.is_running or c.has_finished for c in own)
-        ):
-            yield NOT_RUNNING, service, "is placed here, and does not run"
 
 
 def is_replaced(before: Sequence[str], now: Sequence[str]) -> bool:

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 PROBE_LABEL = "io.overweave.probe"
 """The label of the containers that a proof starts for a moment."""
+LOCK_PATH = "/run/overweave/lock"
+"""A run that changes a host has this file to itself."""
 ANCHOR_PREFIX = "overweave-anchor-"
 ROUTED_LABEL = "io.overweave.routed"
 """The label of each host's bridge of a routed network. Its value is the range."""
@@ -25,6 +27,8 @@ SWARM_TASK_LABEL = "com.docker.swarm.task.id"
 started again would run beside the new one."""
 KINDS = PEERS, NAMES, EGRESS, PORTS, POLICY = "peers", "names", "egress", "ports", "policy"
 """What a user depends on. The name of each check begins with one of these."""
+PLACEMENT = "placement"
+"""The kind of the checks of projects. Their results have an `Ailment.alias` as ``source_id``."""
 REACH, SIZE, LOOKUP = "peers.reach", "peers.size", "names.lookup"
 ISOLATED = "peers.isolation"
 TO_FLEET, TO_TARGET, NO_TARGET = "egress.fleet", "egress.target", "egress.unmeasured"
@@ -262,7 +266,8 @@ class Accept(NamedTuple):
         """Return whether this entry marks the failed measurement as intended."""
         # Egress is a matter of the sender's host alone.
         hosts = (result.source_host, *([result.target_host] if result.kind != EGRESS else []))
-        return self.covers(result.check, hosts, filter(None, (result.source, result.target)))
+        alias = result.source_id if result.kind == PLACEMENT else ""
+        return self.covers(result.check, hosts, filter(None, (result.source, result.target, alias)))
 
 
 class Host(NamedTuple):
@@ -290,16 +295,25 @@ class Target(NamedTuple):
 
 
 class Listing(NamedTuple):
-    """The container endpoints and published ports that a host reports to the other hosts."""
+    """The container endpoints and published ports that a host reports to the other hosts.
+
+    ``serving`` is its `HostHealth.serving`, which monitors of formats 1 and 2 don't send.
+    """
 
     endpoints: tuple[Endpoint, ...] = ()
     published: tuple[Published, ...] = ()
+    serving: tuple[str, ...] = ()
 
     @classmethod
     def decode(cls, value: Any) -> Listing:
         """Build a listing from untrusted JSON data. Raises `ValueError`."""
-        endpoints, published = _require_array(value, 2)
-        return cls(decode_records(Endpoint, endpoints), decode_records(Published, published))
+        is_older = isinstance(value, list) and len(value) == 2
+        endpoints, published, serving = _require_array([*value, []] if is_older else value, 3)
+        return cls(
+            decode_records(Endpoint, endpoints),
+            decode_records(Published, published),
+            _validate_field("serving", (), serving),
+        )
 
 
 class ProbeSettings(NamedTuple):
@@ -383,7 +397,7 @@ def _require_array(value: Any, length: int) -> list[Any]:
     return value
 
 
-def _validate_field(name: str, default: object, value: Any) -> object:
+def _validate_field(name: str, default: object, value: Any) -> Any:
     """Return an untrusted JSON value if it has the type of the field's ``default`` and is within limits.
     Raises `ValueError`."""
     if isinstance(default, tuple) and isinstance(value, list) and len(value) <= MAX_FIELD_ITEMS:

@@ -15,7 +15,6 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from overweave.agent.check.survey import ContainerSurveyor
 from overweave.agent.fleet_socket.exchange import ContainerExchange
 from overweave.agent.model.records import NO_PEER, Host, Listing, ProbeSettings, Result, load_json_text
 from overweave.agent.runtime.fleet_keys import KeyFiles
@@ -25,6 +24,7 @@ from overweave.agent.runtime.service import exit_on_thread_crash, notify_systemd
 
 from .output import VerdictPublisher
 from .peers import answer_listing_request, fetch_peer_listing
+from .project_watch import ProjectWatch
 from .rounds import INTERVAL_SECONDS, RoundScheduler
 from .state import format_monitor_metrics
 from .surveys import SurveyCache
@@ -57,10 +57,11 @@ class Monitor:
         self._config_path, self._keys, self._written = config_path, keys, 0
         self._config = config = _read_config(config_path)
         self._host = config.settings.host
-        self._surveys = SurveyCache(ContainerSurveyor(self._host).survey)
+        projects = ProjectWatch(self._host, keeps_notes=True)
+        self._surveys = SurveyCache(projects.survey_host)
         textfile = config.textfile and os.path.join(config.textfile, TEXTFILE)
         self._output = VerdictPublisher(self._host, os.path.join(folder, STATE_FILE), textfile)
-        self._prober = RoundScheduler(config.settings, self._surveys, self._output)
+        self._prober = RoundScheduler(config.settings, self._surveys, projects, self._output)
         self._exchange = ContainerExchange(config.settings, config.peer_port, keys)
 
     def run(self) -> None:

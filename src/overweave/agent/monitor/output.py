@@ -15,6 +15,7 @@ from .state import (
     STALE_SECONDS,
     STOPPED,
     WARNING,
+    HostFigures,
     MonitorState,
     format_monitor_metrics,
     format_state_changes,
@@ -23,6 +24,7 @@ from .state import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+NO_FIGURES = HostFigures()
 HOLD_SECONDS = 20
 """So long after its start or its last failure, a suspect keeps a monitor from turning healthy."""
 
@@ -51,18 +53,22 @@ class VerdictPublisher:
             self._publish(self.state)
 
     def end_round(
-        self, results: Sequence[Result], containers: int, date: float, seconds: float, pool_use: float = 0.0
+        self,
+        results: Sequence[Result],
+        containers: int,
+        date: float,
+        seconds: float,
+        figures: HostFigures = NO_FIGURES,
     ) -> None:
         """Update the monitor's state with the results of a round of probes, and write it out.
 
-        ``date`` is when the round ended, ``seconds`` its duration, and ``pool_use`` the used share of the
-        fullest address pool.
+        ``date`` is when the round ended, and ``seconds`` its duration.
         """
         with self._lock:
             self._last_round = now = self._clock()
             holding = now - self._last_red < HOLD_SECONDS
             state = self.state.apply_round(results, containers, date, seconds, holding=holding)
-            self._publish(state._replace(pool_use=pool_use))
+            self._publish(state.add_figures(figures))
             if self.state.failed:
                 self._last_red = now
 

@@ -9,6 +9,7 @@ from overweave.agent.check.grace import GRACE_SECONDS
 from overweave.agent.check.rounds import RoundRunner
 from overweave.agent.model.records import (
     AGENT_ERROR,
+    ANCHOR_PREFIX,
     FAILED,
     NO_ENGINE,
     POOL_FULL,
@@ -23,6 +24,8 @@ from overweave.agent.routed.errors import read_errors
 from .call_watch import CallWatch
 from .output import VerdictPublisher
 from .peers import PeerRotation
+from .project_watch import ProjectWatch, describe_ailment
+from .state import HostFigures
 from .surveys import SurveyCache
 
 if TYPE_CHECKING:
@@ -39,27 +42,31 @@ class RoundScheduler:
     """Runs the monitor's rounds and sets their pace. ``suspects`` are the failures of the last round that are
     not yet confirmed."""
 
-    def __init__(self, settings: ProbeSettings, surveys: SurveyCache, output: VerdictPublisher) -> None:
+    def __init__(
+        self, settings: ProbeSettings, surveys: SurveyCache, projects: ProjectWatch, output: VerdictPublisher
+    ) -> None:
         self.suspects: list[Result] = []
         self._host, self._surveys, self._output = settings.host, surveys, output
         self._rounds, self._neighbours = (
             RoundRunner(settings, in_turns=True),
             PeerRotation(settings.other_hosts),
         )
-        self._calls, self._other_hosts = CallWatch(), [host.name for host in settings.other_hosts]
+        self._calls, self._projects, self._settings = CallWatch(), projects, settings
         self._started = 0.0
 
     def apply_settings(self, settings: ProbeSettings) -> None:
         """Use new settings from the next round on."""
         self._rounds.apply_settings(settings)
         self._neighbours = PeerRotation(settings.other_hosts)
-        self._other_hosts = [host.name for host in settings.other_hosts]
+        self._settings = settings
 
     def begin(self) -> tuple[list[Host], int]:
         """Start a round of probes. Return the hosts whose container lists the caller must fetch, and how many
         seconds old those lists may be."""
         self._started = time.monotonic()
-        return self._neighbours.now, RETRY_SECONDS if self.suspects else INTERVAL_SECONDS + 1
+        witnesses = (host for host in self._settings.other_hosts if host.name in self._projects.witnesses)
+        hosts = [*dict.fromkeys((*self._neighbours.now, *witnesses))]
+        return hosts, RETRY_SECONDS if self.suspects else INTERVAL_SECONDS + 1
 
     def finish_round(self, others: Mapping[str, Listing], more: Iterable[Result] = ()) -> float:
         """Send the round's probes, update the monitor's state, and return the seconds until the next round.
@@ -69,14 +76,14 @@ class RoundScheduler:
         survey, problem = self._surveys.get(RETRY_SECONDS)
         if problem:
             more = (*more, Result(NO_ENGINE, source_host=self._host, problem=problem))
+        other_hosts = [host.name for host in self._settings.other_hosts]
+        ailments = [] if problem else self._projects.judge_projects(others, (self._host, *other_hosts))
+        warnings = [describe_ailment(found, self._host) for found in ailments if not found.is_error]
         agent_error = Result(AGENT_ERROR, source_host=self._host)
         more = (
             *more,
-            *self._calls.find_stuck_clients(survey, others, self._other_hosts),
-            *(
-                Result(check, source_host=self._host, source=name, source_id=name, problem=text)
-                for check, name, text in survey.host.misplaced
-            ),
+            *self._calls.find_stuck_clients(survey, others, other_hosts),
+            *(describe_ailment(found, self._host) for found in ailments if found.is_error),
             *(agent_error._replace(source_id=part, problem=reason) for part, reason in read_errors().items()),
             *(
                 Result(
@@ -98,7 +105,13 @@ class RoundScheduler:
         self.suspects = [result for result in results if result.state == SUSPECT]
         now = time.monotonic()
         fullest = max((pool.used / pool.size for pool in survey.host.pools), default=0.0)
-        self._output.end_round(results, len(survey.containers), time.time(), now - self._started, fullest)
+        figures = HostFigures(
+            fullest,
+            self._projects.disk_use,
+            sum(found.endpoints[0].container.startswith(ANCHOR_PREFIX) for found in survey.containers),
+            tuple(w for w in warnings if not any(rule.covers_result(w) for rule in self._settings.accepts)),
+        )
+        self._output.end_round(results, len(survey.containers), time.time(), now - self._started, figures)
         # Failures of a young container don't count yet, so one in a restart loop must not hurry the rounds.
         young = {e.id for listing in (survey.listing, *others.values()) for e in listing.endpoints if e.young}
         if any(young.isdisjoint((result.source_id, result.target_id)) for result in self.suspects):

@@ -6,6 +6,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.check.grace import get_result_key
+from overweave.agent.model.health import PROJECT_CHECKS
 from overweave.agent.model.records import (
     FAILED,
     FORBIDDEN,
@@ -38,10 +39,21 @@ METRIC_HELP = {
     "probe_failed": f"1 for each of the first {MAX_SERIES} probes that failed",
     "ports_closed": "Published ports that don't answer another host; a firewall may intend it",
     "addresses_used_ratio": "Share of the addresses in use, in the fullest pool",
+    "disk_used_ratio": "Share of the space or the inodes in use, on the fullest disk of Docker or of data",
+    "project_problems": "Errors and warnings about the projects' services, data and disks",
     "round_seconds": "How long the last round took",
     "round_timestamp_seconds": "When the last round ended",
 }
 """`fab check` shares these texts: node_exporter drops a metric whose help differs between two files."""
+
+
+class HostFigures(NamedTuple):
+    """What a round has found beside the results of its probes. `MonitorState` explains the fields."""
+
+    pool_use: float = 0.0
+    disk_use: float = 0.0
+    anchors: int = 0
+    warnings: tuple[Result, ...] = ()
 
 
 class MonitorState(NamedTuple):
@@ -53,6 +65,11 @@ class MonitorState(NamedTuple):
     - ``counts``: the number of probes of each kind in each state, as (kind, state, count).
     - ``peers``: for each probed host, its name, when it was last probed, and whether all probes passed.
     - ``failures``: the first results that failed, or whose failure the inventory accepts.
+    - ``pool_use``, ``disk_use``: the used share of the fullest address pool, and of the fullest disk.
+    - ``anchors``: how many of the ``containers`` are Overweave's own.
+    - ``warnings``: what is wrong with projects, and does not make the host unhealthy.
+
+    Earlier monitors lack the last three or four.
     """
 
     host: str
@@ -65,19 +82,23 @@ class MonitorState(NamedTuple):
     peers: tuple[tuple[str, float, bool], ...] = ()
     failures: tuple[Result, ...] = ()
     pool_use: float = 0.0
-    """The share of the fullest address pool that is in use. Format 1 lacks it."""
+    disk_use: float = 0.0
+    anchors: int = 0
+    warnings: tuple[Result, ...] = ()
 
     @classmethod
     def decode(cls, value: Any) -> MonitorState:
         """Build a state from its JSON value. Raises `ValueError`."""
         try:
-            host, why, time, seconds, containers, closed, counts, peers, failures, *pool_use = value
+            host, why, time, seconds, containers, closed, counts, peers, failures, *rest = value
+            figures = HostFigures(*rest)
             return cls(
                 *(str(host), str(why), float(time), float(seconds), int(containers), int(closed)),
                 tuple((str(kind), str(state), int(count)) for kind, state, count in counts),
                 tuple((str(peer), float(when), bool(ok)) for peer, when, ok in peers),
                 decode_records(Result, failures),
-                *map(float, pool_use),
+                *(float(figures.pool_use), float(figures.disk_use), int(figures.anchors)),
+                decode_records(Result, figures.warnings or []),
             )
         except (TypeError, OverflowError) as e:
             raise ValueError(f"this is no state of a monitor: {e}") from None
@@ -86,6 +107,9 @@ class MonitorState(NamedTuple):
     def failed(self) -> list[Result]:
         """The stored failures that make the host unhealthy. Closed ports of other hosts don't count."""
         return [r for r in self.failures if r.state == FAILED and r.check != REMOTE_PORT]
+
+    def add_figures(self, figures: HostFigures) -> MonitorState:
+        return self._replace(**{**figures._asdict(), "warnings": figures.warnings[:MAX_FAILURES]})
 
     def apply_round(
         self, results: Sequence[Result], containers: int, now: float, seconds: float, *, holding: bool = True
@@ -139,6 +163,9 @@ def format_state_changes(before: MonitorState, after: MonitorState) -> Iterator[
         yield f"{NOTICE}ended: {result.check}: {_sanitize_text(result.direction)}"
     if ended[MAX_JOURNAL_LINES:]:
         yield f"{NOTICE}ended: {len(ended) - MAX_JOURNAL_LINES} more"
+    warned = {*map(get_result_key, before.warnings)}
+    for result in [r for r in after.warnings if get_result_key(r) not in warned][:MAX_JOURNAL_LINES]:
+        yield f"{WARNING}warning: {result.check}: {_sanitize_text(result.line)}"
     # Another number of failures is no other verdict.
     if after.why != before.why and {before.why, after.why} & {"", STARTING, STOPPED, HANGS}:
         priority = NOTICE if after.why in ("", STOPPED) else ERROR
@@ -163,6 +190,10 @@ def format_monitor_metrics(state: MonitorState) -> str:
         "probe_failed": [(zip(labels, values), 1) for values in list(named)[:MAX_SERIES]],
         "ports_closed": [((), state.closed)],
         "addresses_used_ratio": [((), round(state.pool_use, 3))],
+        "disk_used_ratio": [((), round(state.disk_use, 3))],
+        "project_problems": count_project_problems(
+            [*((r.check, "error") for r in state.failed), *((r.check, "warning") for r in state.warnings)]
+        ),
         "round_seconds": [((), round(state.seconds, 3))],
         "round_timestamp_seconds": [((), round(state.time, 3))],
     }
@@ -175,6 +206,14 @@ def format_monitor_metrics(state: MonitorState) -> str:
             )
             lines.append(f"overweave_{name}{{{pairs}}} {value}")
     return "\n".join(lines) + "\n"
+
+
+def count_project_problems(found: Iterable[tuple[str, str]]) -> list[tuple[Iterable[tuple[str, str]], float]]:
+    """Return the labels and the value of each series of `project_problems`, given checks with severities."""
+    counts = Counter(pair for pair in found if pair[0].startswith(PROJECT_CHECKS))
+    return [
+        ((("check", check), ("severity", severity)), n) for (check, severity), n in sorted(counts.items())
+    ]
 
 
 def _escape_label_value(text: str) -> str:

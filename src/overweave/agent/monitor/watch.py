@@ -12,13 +12,13 @@ import sys
 import time
 from typing import Any
 
-from overweave.agent.check.survey import ContainerSurveyor
 from overweave.agent.linux.commands import run_command
 from overweave.agent.model.records import Listing, ProbeSettings, encode_json_word, load_json_text
 from overweave.agent.runtime.protocol import report
 
 from .main import STATE_FILE
 from .output import VerdictPublisher
+from .project_watch import ProjectWatch
 from .rounds import RoundScheduler
 from .state import MonitorState
 from .surveys import SurveyCache
@@ -36,9 +36,10 @@ class WatchRequestHandler:
         """Set up the handler with the paths of the monitor's systemd unit and state folder, which may not
         exist."""
         self._unit_file, self._unit, self._folder = unit_file, os.path.basename(unit_file), folder
+        self._projects = ProjectWatch(host)
         # What the output prints for a journal has no token, so the tool ignores it.
         self._surveys, self._output = (
-            SurveyCache(ContainerSurveyor(host).survey),
+            SurveyCache(self._projects.survey_host),
             VerdictPublisher(host, "", ""),
         )
         self._sent = ""
@@ -80,7 +81,9 @@ class WatchRequestHandler:
 
     def start(self, settings: Any) -> None:
         """Prepare to run rounds of probes with these settings, as a monitor would."""
-        self._prober = RoundScheduler(ProbeSettings.decode(settings), self._surveys, self._output)
+        self._prober = RoundScheduler(
+            ProbeSettings.decode(settings), self._surveys, self._projects, self._output
+        )
 
     def begin(self) -> tuple[list[str], int]:
         """Start a round of probes. Return the names of the hosts whose container lists it needs, and how many

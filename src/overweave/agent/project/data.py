@@ -11,6 +11,7 @@ import stat
 import zlib
 from typing import TYPE_CHECKING, TypedDict
 
+from overweave.agent.linux.mounts import find_mount
 from overweave.agent.model.data_keys import (
     VOLUME,
     parse_key,
@@ -31,7 +32,7 @@ from overweave.agent.model.shipping import (
 
 from .frames import CHUNK_BYTES, NEED, NOTE, Failure, read_frame, send_frame
 from .origins import has_files, set_aside, walk_paths
-from .places import Place, check_seal, compute_fingerprint, find_mount, is_shared, locate_data, require_unused
+from .places import Place, check_seal, compute_fingerprint, is_shared, locate_data, require_unused
 from .project import HostProject, receive_input, run_program, send_output, start_program
 from .state import LABEL
 
@@ -54,7 +55,7 @@ class SentData(TypedDict):
 
 def locate_unfinished(path: str) -> str:
     """Return where a copy is unpacked: beside its place, or inside one that is a disk of its own."""
-    return f"{path}/{UNFINISHED}" if find_mount(path)[0] == path else path + UNFINISHED
+    return f"{path}/{UNFINISHED}" if find_mount(path).point == path else path + UNFINISHED
 
 
 def measure_size(path: str) -> int:
@@ -189,7 +190,7 @@ def _create_place(project: HostProject, key: str, labels: Mapping[str, str]) -> 
 
 def _put_in_place(project: HostProject, place: Place, copy: str) -> None:
     path = place.path
-    if find_mount(path)[0] != path:
+    if find_mount(path).point != path:
         _clear_place(project, place)
         os.rename(copy, path)
         return

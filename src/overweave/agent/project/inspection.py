@@ -11,11 +11,13 @@ import os
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.addresses.requests import list_addressed_projects, survey_addresses
+from overweave.agent.health.observer import HealthObserver
 from overweave.agent.model.addresses import AddressSurvey
 from overweave.agent.model.data_keys import (
     PATH,
     parse_key,
 )
+from overweave.agent.model.health import HostHealth
 from overweave.agent.model.needs import Inputs, Needs, Ports
 from overweave.agent.model.placement import (
     LEFT,
@@ -28,6 +30,7 @@ from overweave.agent.model.placement import (
 from overweave.agent.model.releases import History
 from overweave.agent.model.shipping import WRITABLE
 
+from .evidence import read_last_words
 from .frames import NEED, read_chunks, send_frame
 from .images import inspect_image
 from .places import ANONYMOUS_NAME, DataReport, inspect_data, list_data_keys, observe_data
@@ -39,16 +42,22 @@ from .state import describe_container, get_label, get_name, list_entries, read_r
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+HEALTH_SECONDS = 30
+"""In a swarm, the engine says nothing of a container for the 20 s that it may take to attach it."""
+MAX_LOGS, LOG_LINES = 20, 5
+
 
 class Survey(TypedDict):
     """All projects on a host. ``damage`` says why a project's record can't be read, and ``containers`` have
-    the fields of a `ServiceContainer`. The ``addressed`` ones may still have translations or holders."""
+    the fields of a `ServiceContainer`. The ``addressed`` ones may still have translations or holders.
+    ``health`` has the fields of a `HostHealth`."""
 
     records: dict[str, ProjectRecord]
     damage: dict[str, str]
     containers: Sequence[Sequence[Any]]
     drain: Drain | None
     addressed: list[str]
+    health: Sequence[Any]
 
 
 class NeedsReport(TypedDict):
@@ -84,8 +93,8 @@ def read_history(project: HostProject) -> History:
     return project.record["history"]
 
 
-def survey_projects(project: HostProject) -> Survey:
-    """Return the records and the containers of all projects."""
+def survey_projects(project: HostProject, with_health: bool = False) -> Survey:
+    """Return the records and the containers of all projects, and on request how they are doing."""
     records, damage = read_records()
     containers = _describe_containers(project, list_entries(project.engine))
     return Survey(
@@ -94,7 +103,18 @@ def survey_projects(project: HostProject) -> Survey:
         containers=containers,
         drain=read_drain(project),
         addressed=list_addressed_projects(project),
+        health=_observe_health(project, records) if with_health else HostHealth(),
     )
+
+
+def _observe_health(project: HostProject, records: Mapping[str, ProjectRecord]) -> HostHealth:
+    """Return how the projects are doing, with the last words of the containers that ail."""
+    health = HealthObserver(HEALTH_SECONDS).observe(records, project.engine.get("/containers/json?all=1"))
+    ailing = [c for c in health.containers if c.project in records and (c.has_crashed or not c.is_well)]
+    ailing.sort(key=lambda container: container.is_well)
+    inspected = filter(None, (project.engine.get(f"/containers/{c.id}/json") for c in ailing[:MAX_LOGS]))
+    logs = {container["Id"]: read_last_words(container, LOG_LINES) for container in inspected}
+    return health._replace(containers=[c._replace(log=logs.get(c.id, "")) for c in health.containers])
 
 
 def _describe_containers(project: HostProject, entries: list[Any]) -> list[ServiceContainer]:

@@ -7,6 +7,7 @@ import os
 import re
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
+from overweave.agent.linux.mounts import Mount, find_mount
 from overweave.agent.model.data_keys import (
     PATH,
     make_anonymous_key,
@@ -32,7 +33,7 @@ from .project import HostProject
 from .state import get_label, get_name, list_entries
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterable
+    from collections.abc import Callable, Container, Iterable, Sequence
 
 ANONYMOUS_NAME = re.compile("[0-9a-f]{64}")
 NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph")
@@ -158,23 +159,12 @@ def require_unused(project: HostProject, place: Place, *, allows_readers: bool =
         raise Failure(f"{place.path} is in use by {', '.join(sorted(names))}")
 
 
-def find_mount(path: str) -> tuple[str, str]:
-    """Return the mount point and the type of the file system that has a path, or would get it."""
-    found = "/", ""
-    with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as file:
-        for fields in map(str.split, file):
-            point = re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), fields[4])
-            if is_within(path, point.rstrip("/")) and len(point) >= len(found[0]):
-                found = point, fields[fields.index("-") + 1]
-    return found
-
-
 def is_shared(key: str, place: Place) -> bool:
     """Return whether a path of the host is on a network file system."""
     if not is_host_path(key):
         return False
     os.path.exists(f"{place.path}/.")  # This makes an automounter mount it.
-    return find_mount(place.path)[1].startswith(NETWORK_FILE_SYSTEMS)
+    return find_mount(place.path).kind.startswith(NETWORK_FILE_SYSTEMS)
 
 
 def compute_fingerprint(top: str) -> str:
@@ -196,7 +186,9 @@ def check_seal(project: HostProject, key: str, place: Place) -> tuple[str, str]:
         return TOUCHED, ""  # A container is at work in it.
 
 
-def _find_loss(project: HostProject, key: str, place: Place, *, is_running: bool) -> str:
+def find_loss(
+    project: HostProject, key: str, place: Place, *, is_running: bool, mounts: Sequence[Mount] = ()
+) -> str:
     """Return what has happened to the data on which a service has run here; "" if it is still there."""
     record = project.record
     if record["data"].get(key) != OWN or place.is_volatile or (place.obstacle and not place.path):
@@ -207,7 +199,7 @@ def _find_loss(project: HostProject, key: str, place: Place, *, is_running: bool
         has_failed = any(not started["is_ready"] for started in record["started"].values())
         return "" if os.path.exists(place.path) or has_failed else "is gone"
     disk = details.get("mount_point", "/")
-    if is_within(place.path, disk) and not is_within(find_mount(place.path)[0], disk):
+    if is_within(place.path, disk) and not is_within(find_mount(place.path, mounts).point, disk):
         return f"is on a disk that is not mounted at {disk}"
     if not os.path.exists(place.path):
         # Several containers each had an anonymous volume, and no name leads to those.
@@ -248,11 +240,11 @@ def observe_data(project: HostProject, keys: Iterable[str], *, has_run: bool = F
         place = locate_data(project, key)
         if is_anonymous(key) and key not in record["data"] and list_users(project, place):
             record["data"][key] = OWN
-        is_lost = _find_loss(project, key, place, is_running=has_run)
+        is_lost = find_loss(project, key, place, is_running=has_run)
         if record["data"].get(key) != OWN or is_lost or not os.path.exists(place.path):
             continue
         details = record["details"].setdefault(key, {})
-        details["mount_point"], details["inode"] = find_mount(place.path)[0], os.stat(place.path).st_ino
+        details["mount_point"], details["inode"] = find_mount(place.path).point, os.stat(place.path).st_ino
         if has_run or not details.get("had_data"):
             details["had_data"] = _has_unshipped_files(project, key, place)
         if is_anonymous(key):
@@ -288,8 +280,8 @@ def inspect_data(
         "volume": place.volume,
         "is_named": details.get("is_named") or not ANONYMOUS_NAME.fullmatch(place.volume),
         "is_shared": shared,
-        "is_mount_point": bool(place.path) and find_mount(place.path)[0] == place.path,
-        "loss": _find_loss(project, key, place, is_running=any(user[3] for user in own)),
+        "is_mount_point": bool(place.path) and find_mount(place.path).point == place.path,
+        "loss": find_loss(project, key, place, is_running=any(user[3] for user in own)),
         "seal": seal,
         "checksum": checksum,
         "users": own,

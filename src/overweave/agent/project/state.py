@@ -4,22 +4,17 @@ from __future__ import annotations
 
 import json
 import os
-from typing import TYPE_CHECKING, Any
+from datetime import datetime
+from typing import Any
 
 from overweave.agent.model.placement import (
-    NOT_RUNNING,
     STATE_FOLDER,
     ProjectRecord,
     ServiceContainer,
     complete_record,
-    describe_damage,
-    find_misplacements,
     locate_record,
 )
 from overweave.agent.runtime.engine import EngineClient
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 LABEL = "com.docker.compose."
 MAX_JOB_SECONDS = 600
@@ -69,6 +64,10 @@ def get_name(entry: Any) -> str:
     return str(min(entry["Names"], key=lambda name: name.count("/")).lstrip("/"))
 
 
+def has_volume(entry: Any) -> bool:
+    return any(mount["Type"] == "volume" and mount["RW"] for mount in entry["Mounts"] or ())
+
+
 def describe_container(engine: EngineClient, entry: Any) -> ServiceContainer:
     ports = {
         f"{p['PublicPort']}->{p['PrivatePort']}/{p['Type']}"
@@ -85,22 +84,19 @@ def describe_container(engine: EngineClient, entry: Any) -> ServiceContainer:
         entry["Image"],
         entry["ImageID"],
         ", ".join(sorted(ports)),
-        any(mount["Type"] == "volume" and mount["RW"] for mount in entry["Mounts"] or ()),
+        has_volume(entry),
         entry["Status"].startswith("Exited (0)")
-        and _has_finished(engine.get(f"/containers/{entry['Id']}/json")),
+        and has_finished(engine.get(f"/containers/{entry['Id']}/json")),
     )
 
 
 def parse_time(text: str) -> float:
     """Return a time of the engine in seconds since the epoch."""
-    # Imported late: a monitor seldom needs it.
-    from datetime import datetime
-
     fraction, zone = (text[19:-1], "+00:00") if text.endswith("Z") else (text[19:-6], text[-6:])
     return datetime.fromisoformat(text[:19] + zone).timestamp() + float(f"0{fraction}")
 
 
-def _has_finished(container: Any) -> bool:
+def has_finished(container: Any) -> bool:
     """Tell a job from a server that was stopped, which exits with 0, too."""
     if not container or (container["State"].get("Health") and container["HostConfig"].get("PortBindings")):
         return False
@@ -117,15 +113,3 @@ def _has_finished(container: Any) -> bool:
     except (OSError, ValueError, LookupError):
         return False
     return ended - started < MAX_JOB_SECONDS and not was_stopped and not may_be_shutdown
-
-
-def list_misplacements(engine: EngineClient) -> Iterator[tuple[str, str, str]]:
-    """Yield the check, the container and the problem for each service that contradicts the host's records."""
-    records, damage = read_records()
-    for project, reason in damage.items():
-        yield NOT_RUNNING, project, describe_damage(project, reason)
-    entries = list_entries(engine) if records else ()
-    for project, record in records.items():
-        containers = [describe_container(engine, e) for e in entries if get_label(e, "project") == project]
-        for check, service, problem in find_misplacements(record["placement"], record["host"], containers):
-            yield check, f"{project}-{service}-1", f"service {service} {problem}"

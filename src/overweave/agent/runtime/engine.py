@@ -15,6 +15,7 @@ from overweave.agent.linux.commands import run_command
 from overweave.agent.model.records import load_json_text
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from io import BufferedRWPair
 
 SOCKET = "/var/run/docker.sock"
@@ -35,11 +36,18 @@ class EngineClient:
 
     def get(self, path: str) -> Any:
         """Return the decoded JSON at an API path, or None for a 404. Raises `EngineError`."""
+        return self._get_decoded(path, load_json_text)
+
+    def get_lines(self, path: str) -> list[Any]:
+        """Return the decoded lines of JSON at an API path, such as past events. Raises `EngineError`."""
+        return self._get_decoded(path, lambda body: [*map(load_json_text, body.splitlines())]) or []
+
+    def _get_decoded(self, path: str, decode: Callable[[bytes], Any]) -> Any:
         try:
             status, body = self._get_with_reconnect(path)
             if status not in ("200", "404"):
                 raise EngineError(f"the engine answers {status} to GET {path}")
-            return load_json_text(body) if status == "200" else None
+            return decode(body) if status == "200" else None
         except (OSError, ValueError) as e:
             self._close()
             raise EngineError(f"the engine does not answer: {getattr(e, 'strerror', None) or e}") from e

@@ -9,7 +9,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The containers' network is not healthy on {{ $labels.host }}"
+          summary: "The containers or their network are not healthy on {{ $labels.host }}"
           description: |-
             {{ range printf "overweave_probe_failed{instance=%q,host=%q}" $labels.instance $labels.host | query | sortByLabel "check" -}}
             {{ .Labels.check }} failed from {{ or .Labels.container .Labels.host }}{{ with or .Labels.target .Labels.target_host }} to {{ . }}{{ end }}
@@ -25,6 +25,25 @@ groups:
         annotations:
           summary: "A connection that the network policy forbids gets through"
           description: "`overweave check` shows which one, and on which host the policy does not hold."
+
+      - alert: OverweaveProjectFailing
+        expr: overweave_project_problems{severity="error"}
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A project has the error {{ $labels.check }} on {{ or $labels.host $labels.network }}"
+          description: "`overweave check` names the service or the disk, and has the log and the next step."
+
+      # The warning about a single crash ends after 15 minutes.
+      - alert: OverweaveProjectDegraded
+        expr: overweave_project_problems{severity="warning"}
+        for: 20m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A project has the warning {{ $labels.check }} on {{ or $labels.host $labels.network }}"
+          description: "`overweave check` names the sick replica or the nearly full disk."
 
       # A job of another name counts for a day after it last had a monitor's metrics.
       - alert: OverweaveMonitorDown

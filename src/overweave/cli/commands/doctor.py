@@ -31,7 +31,7 @@ from overweave.overlay.doctor.repair import plan_next_repair
 from overweave.overlay.doctor.repair import repair as repair_faults
 from overweave.overlay.doctor.silent import add_silent_host_faults
 from overweave.overlay.session import Session
-from overweave.projects.check.placements import add_address_faults
+from overweave.projects.check.placements import add_address_faults, add_service_faults
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RejoinNetwork
 from overweave.remote.steps.containers import RestartSidecar
@@ -56,7 +56,7 @@ def doctor(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
     """
     with start_run(c, options, skip_unreachable=True) as run:
         checkup, live = run.gather(examine.examine)
-        checkup = add_address_faults(run.session, checkup)
+        checkup = add_service_faults(run.session, add_address_faults(run.session, checkup))
         missing = run.session.not_asked or UnreachableHosts()
         faults = add_silent_host_faults(checkup.faults, missing, run.session.fleet.control_plane)
         checkup = replace(checkup, faults=faults)
@@ -118,6 +118,9 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
             _complete_checkup,
         )
         result = prove_restored_networks(run.session, result)
+        if not result.failed:
+            after = add_service_faults(run.session, result.after, is_patient=bool(result.done.steps))
+            result = replace(result, before=result.before if result.done.steps else after, after=after)
         seconds = run.progress.seconds
         if steps := len(result.done.steps):
             failed = ", then it failed" if result.failed else ""
@@ -150,6 +153,7 @@ def _show_repair_plan(run: TaskRun, gone_addresses: frozenset[str]) -> None:
     checkup, live = examine.examine(run.session)
     checkup = _complete_checkup(run.session, live.facts, checkup)
     plan = plan_next_repair(run.session, live, checkup, gone_addresses)
+    checkup = add_service_faults(run.session, checkup)
     unfixed = list_unfixable_errors(checkup, plan, gone_addresses)
     parts = [findings_text.render_checkup(checkup)]
     if plan or not unfixed:

@@ -64,7 +64,7 @@ def ps(
     Example: overweave ps
     """
     with start_run(c, options, skip_unreachable=True) as run:
-        projects = find_projects(run, Selection(compose, project, env_file), service or ())
+        projects = find_projects(run, Selection(compose, project, env_file), service or (), with_health=True)
         listed = list_rows(projects, survey_one_offs(run.session, projects))
         rows = [row for row in listed if not service or row.service in service]
         run.show(render_rows(rows), build_json_report("ps", containers=[row._asdict() for row in rows]))

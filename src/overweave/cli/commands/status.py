@@ -13,15 +13,18 @@ from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import HOSTS, READING, READING_NETWORK, Options, exit_unless
 from overweave.cli.execution.runner import start_run
 from overweave.cli.execution.session import open_session, show_report
-from overweave.cli.report import data, not_asked, status_verdict, text
+from overweave.cli.report import data, findings_text, not_asked, status_verdict, text
 from overweave.cli.report.placements import projects_to_json, render_projects
 from overweave.core.errors import Refused
+from overweave.core.findings import Severity
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.parallel import run_parallel
+from overweave.core.wording import format_count
 from overweave.overlay.gather import await_engines, gather_facts
 from overweave.overlay.network_gaps import describe_network_outages
 from overweave.overlay.session import Session
 from overweave.overlay.status import summarize
+from overweave.projects.check.placements import check_placements, drop_accepted
 from overweave.remote.facts.system import audit_log
 
 
@@ -48,13 +51,19 @@ def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
         state = replace(
             state, down=state.down + describe_network_outages(facts) + state.monitors_down + full_pools
         )
+        has_projects = any(host.projects.records or host.projects.unreadable for host in facts.hosts.values())
+        findings = drop_accepted(run.session, run.gather(check_placements)) if has_projects else ()
+        if errors := sum(finding.severity is Severity.ERROR for finding in findings):
+            state = replace(state, down=(*state.down, f"the projects have {format_count(errors, 'error')}"))
         verdict_keys = {
+            "findings": [*map(data.finding_to_json, findings)],
             "healthy": state.healthy and not missing,
             "verdict": status_verdict.format_status_verdict(state, missing),
         }
         report = Group(
             text.render_status(state),
             *render_projects(facts),
+            *findings_text.render_findings(findings),
             *status_verdict.render_status_footer(state, missing),
         )
         show_report(

@@ -32,13 +32,18 @@ SERVICE_HELP = {"service": "only this service; names may also follow the task wi
 
 
 def find_projects(
-    run: TaskRun, selection: Selection, services: Sequence[str] = (), *, guesses: bool = True
+    run: TaskRun,
+    selection: Selection,
+    services: Sequence[str] = (),
+    *,
+    guesses: bool = True,
+    with_health: bool = False,
 ) -> dict[str, States]:
     """Return the command's projects on the hosts. If it has none and ``guesses``, take all that `up`
     started."""
     session, name = run.session, selection.name
     names = selection.list_names(session.fleet)
-    found, errors = survey_fleet(session)
+    found, errors = survey_fleet(session, with_health=with_health)
     if len(errors) == len(session.hosts) or (errors and session.not_asked is None):
         raise FleetError(list(errors.values()))
     if session.not_asked is not None:

@@ -163,7 +163,10 @@ def finding_to_json(item: Finding) -> JsonObject:
     """
     effects = [replace(effect, fix="") for effect in item.effects]
     return pick_attributes(
-        item, "check severity host peer seen matters fix", layer=get_check_layer(item.check), effects=effects
+        item,
+        "check severity host peer seen matters fix log",
+        layer=get_check_layer(item.check),
+        effects=effects,
     )
 
 

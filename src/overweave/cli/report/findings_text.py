@@ -54,7 +54,8 @@ def _render_finding_groups(groups: Iterable[Sequence[Finding]]) -> Iterator[Rend
         severity = f"{finding.severity.upper():<8}", SEVERITY_STYLES[finding.severity]
         location = f"{format_finding_location([finding, *others])}: ", "bold"
         yield HangingLine(Text.assemble(severity, location, elide_middle(finding.seen)), 12)
-        for label, line in (("why:", finding.matters), ("fix:", finding.fix)):
+        log = (("    " if number else "log:", line) for number, line in enumerate(finding.log))
+        for label, line in (*log, ("why:", finding.matters), ("fix:", finding.fix)):
             if line:
                 yield HangingLine(Text(f"        {label} {line}", style="dim"), 13)
         yield from _render_effects([effect for member in (finding, *others) for effect in member.effects])

@@ -32,7 +32,7 @@ STYLE_CODES = re.compile(r"\x1b\[[0-9;]*[mK]")
 class Row(NamedTuple):
     """A container, or a placed service without one. ``placed`` is False if it belongs on another host.
     ``image_content`` tells images apart on all hosts; it ``differs`` if the service's replicas have
-    several. A container of `run` ``is_one_off``."""
+    several. A container of `run` ``is_one_off``. ``restarts`` counts Docker's own."""
 
     project: str
     service: str
@@ -46,6 +46,8 @@ class Row(NamedTuple):
     image_content: str = ""
     differs: bool = False
     is_one_off: bool = False
+    restarts: int = 0
+    is_crashing: bool = False
 
 
 def list_rows(projects: Mapping[str, States], one_offs: OneOffs | None = None) -> list[Row]:
@@ -53,6 +55,7 @@ def list_rows(projects: Mapping[str, States], one_offs: OneOffs | None = None) -
     for name, states in projects.items():
         placement, differing = find_placement(states), find_differing_replicas(states)
         for host, state in states.items():
+            vitals = {found.id: found for found in state.health.containers}
             rows += (
                 Row(
                     name,
@@ -66,6 +69,8 @@ def list_rows(projects: Mapping[str, States], one_offs: OneOffs | None = None) -
                     host in placement["services"].get(c.service, [host]),
                     c.image_content,
                     c.image_content in differing.get(c.service, ()),
+                    restarts=vitals[c.id].restarts if c.id in vitals else 0,
+                    is_crashing=c.id in vitals and vitals[c.id].is_looping,
                 )
                 for c in sorted(state.containers)
             )
@@ -92,8 +97,10 @@ def render_rows(rows: Sequence[Row]) -> RenderableType:
         service = f"{row.project}/{row.service}" if has_several else row.service
         status = row.status if row.placed else f"{row.status}, NOT PLACED HERE"
         status += ", one-off" if row.is_one_off else ""
+        status += f", {format_count(row.restarts, 'restart')}" if row.restarts else ""
+        status += ", KEEPS CRASHING" if row.is_crashing else ""
         is_well = re.match(r"Up |Exited \(0\)|down", row.status) and "unhealthy" not in row.status
-        is_fine = is_well and row.placed and not row.differs
+        is_fine = is_well and row.placed and not (row.differs or row.is_crashing)
         image = row.image.removeprefix("sha256:")[: 12 if row.image.startswith("sha256:") else None]
         image += f", DIFFERS: {row.image_content[-12:]}" if row.differs else ""
         cells = (service, row.host, row.name, image, status, row.ports)

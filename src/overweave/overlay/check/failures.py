@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from overweave.agent.check.measurements import DISCARD_PORT
+from overweave.agent.model.health import LOST_DATA, WRITERS
 from overweave.agent.model.records import (
     CONNTRACK_FULL,
     EGRESS,
@@ -202,7 +203,7 @@ def attach_likely_cause(failure: Failure, findings: Sequence[Finding]) -> Failur
             get_check_layer(finding.check),
             bool(get_caused_outages(finding) & (Outage.CONTROL | Outage.DATA)),
         )
-        if finding.check == VACANT_CALL:
+        if finding.check in (VACANT_CALL, WRITERS, LOST_DATA):
             return False
         if failure.check in (FORBIDDEN, ISOLATED):
             return concerns_hosts and finding.check in POLICY_HOLE_CHECKS

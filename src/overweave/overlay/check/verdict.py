@@ -29,7 +29,7 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.model import ANCHOR_PREFIX, ROUTED_SERVICE
 from overweave.core.printable import to_safe_line
-from overweave.core.wording import format_count
+from overweave.core.wording import format_count, format_sources
 from overweave.overlay.layers import find_outage_cause
 from overweave.overlay.probing.check_probes import ProbeOutcome
 from overweave.overlay.proof.matrix import Matrix
@@ -107,8 +107,7 @@ class CheckVerdict:
             passed = sum(count for (_, state), count in self.counts.items() if state == PASSED)
             probed = {(endpoint.host, endpoint.container) for endpoint in self.probed.endpoints}
             anchors = sum(name.startswith(ANCHOR_PREFIX) for _, name in probed)
-            counts = ((len(probed) - anchors, "container"), (anchors, "anchor"))
-            sources = " and ".join(format_count(*count) for count in counts if count[0]) or "0 containers"
+            sources = format_sources(len(probed) - anchors, anchors)
             scope = f"{sources} on {format_count(len(self.hosts), 'host')}"
             accepted = sum(len(acceptance.findings) + len(acceptance.results) for acceptance in self.accepted)
             return f"healthy: {passed} probes of {scope} passed" + (

@@ -63,6 +63,9 @@ def _check_host_disks(facts: FleetFacts, name: str) -> Iterator[Finding]:
                 fix=make_room,
                 host=name,
             )
+        elif disk.for_images and disk.free < SMALL_FILES_BYTES and not facts.placements:
+            # The rule for projects reports this itself, and lets a drain or a rollback go ahead.
+            yield error("resources.disk", f"{path} is full", fix=make_room, host=name)
         elif disk.for_images and image_bytes and disk.free < AMPLE_FREE_BYTES:
             yield warning(
                 "resources.disk",

@@ -11,7 +11,7 @@ from overweave.agent.model.records import ACCEPTED, FAILED, KINDS, PASSED
 from overweave.agent.monitor.state import STALE_SECONDS, STARTING, MonitorState, format_state_changes
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.core.wording import format_count, join_first_items
+from overweave.core.wording import format_count, format_sources, join_first_items
 
 MAX_EVENTS = 10_000
 FIRST_RESULT_SECONDS = 60
@@ -130,7 +130,8 @@ class FleetView:
         if self.healthy is None:
             return f"waiting for the first result of {self.waiting} of {hosts}"
         if self.healthy:
-            containers = format_count(sum(state.containers for state in self.states), "container")
+            anchors = sum(state.anchors for state in self.states)
+            containers = format_sources(sum(state.containers for state in self.states) - anchors, anchors)
             accepted = f", {count} accepted" if (count := self.count(ACCEPTED)) else ""
             passed = format_count(self.count(PASSED), "probe")
             return f"{HEALTHY}: {passed} of {containers} on {hosts} passed{accepted}"

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from overweave.agent.model.file_stamps import DigestCache
+from overweave.agent.model.secret_values import pick_secrets
 from overweave.core.compose import ComposeSource
 from overweave.core.frozen import frozen
 from overweave.inventory.compose.normalize import index_settings
@@ -37,7 +38,7 @@ from .model import Bundle
 from .mounts import MountReader, list_mounts, resolve_inner_links
 from .selection import add_dependencies, find_named
 from .services import ATTACHMENTS, ServiceReader, list_seccomp_profiles
-from .variables import ProjectVariables, pick_secrets
+from .variables import ProjectVariables
 
 
 @frozen

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from overweave.agent.model.data_keys import (
     parse_key,
 )
+from overweave.agent.model.secret_values import pick_secrets
 from overweave.inventory.compose.normalize import index_settings, is_true, require_list, resolve_path
 from overweave.inventory.compose.placement import Dependency, find_dependencies
 from overweave.inventory.compose.ports import list_fixed_ports
@@ -38,7 +39,7 @@ from .local_files import (
 )
 from .model import Mount, Service
 from .mounts import MountReader
-from .variables import ProjectVariables, pick_secrets
+from .variables import ProjectVariables
 
 ATTACHMENTS = ("secrets", "configs")
 SERVICE_NAME = re.compile(r"[\w.-]+", re.ASCII)

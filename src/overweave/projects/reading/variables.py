@@ -20,7 +20,6 @@ from overweave.inventory.compose.variables import (
 OF_THE_HOST = frozenset({"HOME", "PWD", "COMPOSE_PATH_SEPARATOR", "COMPOSE_ENV_FILES"})
 """Their values on this machine would be wrong there."""
 PLACEHOLDER = "used-on-another-host"
-SECRET_NAME = re.compile(r"PASS|SECRET|TOKEN|KEY|CREDENTIAL|AUTH|SALT|DSN|UR[LI]|PWD?\b", re.IGNORECASE)
 
 
 class ProjectVariables:
@@ -76,14 +75,3 @@ class ProjectVariables:
 def quote_value(value: str) -> str:
     escaped = re.sub(r'[\\"$]', r"\\\g<0>", value).replace("\n", r"\n").replace("\r", r"\r")
     return f'"{escaped}"'
-
-
-def pick_secrets(values: Mapping[str, object], *, by_name: bool = False) -> set[str]:
-    """Return the lines of the values that may be secrets: by their name or, unless ``by_name``, their
-    length."""
-    return {
-        line.strip()
-        for name, value in values.items()
-        for line in str(value or "").splitlines()
-        if (len(line.strip()) >= 3 and SECRET_NAME.search(name)) or (len(line.strip()) >= 8 and not by_name)
-    }

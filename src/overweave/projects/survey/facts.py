@@ -7,6 +7,7 @@ from dataclasses import field
 from typing import Any, NamedTuple
 
 from overweave.agent.model.addresses import AddressSurvey, make_empty_survey
+from overweave.agent.model.health import HostHealth
 from overweave.agent.model.needs import Holder, HostImage, Ports
 from overweave.agent.model.placement import (
     Drain,
@@ -80,6 +81,7 @@ class HostState:
 
     - ``damage``: why the host's record can't be read. ``record`` is then empty.
     - ``has_addresses``: it may still have translations or holders here.
+    - ``health``: that of all projects on the host, if the survey has asked for it.
     - ``drain``: the host's mark, if it is drained.
     - ``images``: by name, and those of the containers also by ID.
     - ``inputs``: each service's present `Started.inputs`.
@@ -98,6 +100,7 @@ class HostState:
     data: Mapping[str, DataState] = field(default_factory=dict)
     damage: str = ""
     has_addresses: bool = False
+    health: HostHealth = field(default_factory=HostHealth, repr=False)
     drain: Drain | None = None
     images: Mapping[str, HostImage] = field(default_factory=dict)
     inputs: Mapping[str, str] = field(default_factory=dict)
@@ -160,16 +163,18 @@ class HostProjects(dict[str, HostState]):
     """A host's projects by name. ``drain`` is the host's mark, which it may have without any project."""
 
     drain: Drain | None = None
+    health = HostHealth()
 
     def get_state(self, project: str) -> HostState:
-        return self.get(project) or HostState(drain=self.drain)
+        return self.get(project) or HostState(health=self.health, drain=self.drain)
 
 
-def survey_host(run: Session | StepContext, host: str) -> HostProjects:
+def survey_host(run: Session | StepContext, host: str, *, with_health: bool = False) -> HostProjects:
     """Return a host's projects, also those that were started by hand, and those with a damaged record."""
-    survey, projects = RemoteProject("").call(run, host, survey_projects), HostProjects()
+    survey, projects = RemoteProject("").call(run, host, survey_projects, with_health), HostProjects()
     with translate_parse_errors("its list of projects can't be read", host=host):
         records, damage, projects.drain = survey["records"], survey["damage"], survey["drain"]
+        projects.health = HostHealth.decode(survey["health"])
         found = (ServiceContainer(*row) for row in survey["containers"])
         containers = group_by_key((container.project, container) for container in found)
         for name in (*records, *damage, *containers):
@@ -178,6 +183,7 @@ def survey_host(run: Session | StepContext, host: str) -> HostProjects:
                 tuple(containers.get(name, ())),
                 damage=to_safe_line(damage.get(name, "")),
                 has_addresses=name in survey["addressed"],
+                health=projects.health,
                 drain=projects.drain,
             )
     return projects
@@ -199,9 +205,13 @@ def require_readable(project: str, states: States) -> None:
             )
 
 
-def survey_fleet(session: Session) -> tuple[dict[str, States], Mapping[str, OverweaveError]]:
+def survey_fleet(
+    session: Session, *, with_health: bool = False
+) -> tuple[dict[str, States], Mapping[str, OverweaveError]]:
     """Return each project on the hosts that answer, and the errors of the others."""
-    outcome = session.each(session.fleet.names, lambda host: survey_host(session, host))
+    outcome = session.each(
+        session.fleet.names, lambda host: survey_host(session, host, with_health=with_health)
+    )
     return group_by_project(outcome.values), outcome.errors
 
 

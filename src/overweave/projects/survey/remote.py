@@ -12,9 +12,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast
 from weakref import WeakKeyDictionary
 
+from overweave.agent.model.secret_values import redact_secrets
 from overweave.agent.project.frames import ANSWER, BUSY, DATA, END, FAILED, NEED, NOTE, REQUEST, encode_frame
 from overweave.agent.project.project import HostProject
-from overweave.core.command import REDACTED
 from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, Refused
 from overweave.core.frozen import frozen
 from overweave.core.parallel import start_in_background
@@ -72,9 +72,7 @@ class RemoteProject:
     secrets: frozenset[str] = field(default=frozenset(), repr=False)
 
     def redact(self, text: str) -> str:
-        for secret in sorted(self.secrets, key=len, reverse=True):
-            text = text.replace(secret, REDACTED)
-        return text
+        return redact_secrets(text, self.secrets)
 
     def open(
         self,

@@ -23,6 +23,13 @@ def test_older_monitor_is_sent_container_list_without_fields_added_later():
     assert Listing.decode(sent) == Listing((known,))
 
 
+def test_only_a_monitor_of_format_3_is_sent_the_serving_services():
+    for nonce, expected in ((b"2-00ff 9", [[], []]), (b"2-3-00ff 9", [[], [], ["shop/web"]])):
+        request = nonce + b" " + hmac.digest(OLD_KEY, b"ask\0" + nonce, "sha256").hex().encode() + b"\n"
+        answer = answer_listing_request(OLD_KEY, "web1", lambda _: Listing(serving=("shop/web",)), request)
+        assert load_json_text(answer.partition(b"\n")[2]) == expected
+
+
 def test_state_written_by_older_monitor_version_is_decoded():
     state = MonitorState("web1", failures=(Result("peers.reach", "failed", port=80),))
     assert (

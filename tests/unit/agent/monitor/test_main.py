@@ -168,7 +168,7 @@ def test_metric_series_journal_lines_and_failures_are_bounded():
     assert (
         len(parse_samples(format_monitor_metrics(state)))
         == len(parse_samples(format_monitor_metrics(make_state()))) + MAX_SERIES
-        == 46
+        == 47
     )
     assert (len(state.failures), state.why) == (MAX_FAILURES, "5000 of 5000 probes failed")
     assert (

@@ -18,6 +18,7 @@ VERDICT, CHECKED = f"overweave_healthy{MONITOR}", f"overweave_healthy{CRON}"
 UP, CLOSED = 'up{job="node",instance="a"}', f"overweave_ports_closed{MONITOR}"
 LOCKED = f'overweave_check_incomplete{CRON[:-1]},reason="locked"}}'
 HOLE = f'overweave_probe_failed{MONITOR[:-1]},check="policy.forbidden"}}'
+PROBLEM = f'overweave_project_problems{MONITOR[:-1]},check="placement.unhealthy",severity="%s"}}'
 HEALTHY_SERIES = {
     ROUNDS: "0+60x90",
     VERDICT: "1x90",
@@ -47,6 +48,9 @@ CASES = {
         {f"overweave_addresses_used_ratio{MONITOR}": "0.5x9 0.9x20"},
         {12: "", 16: "AddressesLow"},
     ),
+    "a crash loop": ({PROBLEM % "error": "_x10 1x4 stale"}, {10: "", 11: "ProjectFailing", 16: ""}),
+    "one crash": ({PROBLEM % "warning": "1x15 stale"}, {15: "", 21: ""}),
+    "a replica stays sick": ({PROBLEM % "warning": "1x30"}, {21: "ProjectDegraded"}),
     "check is red": ({CHECKED: "1x9 0x4 1x9"}, {10: "CheckFailed", 12: "CheckFailed", 15: ""}),
     "check is locked out": ({CHECKED: "0x50", LOCKED: "1x50"}, {10: "", 31: "CheckLockedOut"}),
     "cron stops": ({RUNS: "0x90"}, {59: "", 61: "CheckStale"}),
@@ -111,7 +115,7 @@ def test_unhealthy_alert_describes_failed_probe(rules, labels, line):
     alert = {
         "exp_labels": {"job": "node", "instance": "a", "host": "web1", "severity": "critical"},
         "exp_annotations": {
-            "summary": "The containers' network is not healthy on web1",
+            "summary": "The containers or their network are not healthy on web1",
             "description": f"{line}\n{advice}",
         },
     }

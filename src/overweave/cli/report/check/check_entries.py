@@ -75,6 +75,7 @@ def make_findings_entry(findings: Sequence[Finding]) -> CheckEntry:
     ]
     lines = [
         ("", elide_middle(first.seen)),
+        *(("log", line) for line in first.log),
         ("why", first.matters),
         ("fix", first.fix),
         *_truncate_lines(effects, "so"),

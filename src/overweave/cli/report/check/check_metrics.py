@@ -12,12 +12,12 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from overweave.agent.model.records import ACCEPTED, FAILED, KINDS, PASSED, SUSPECT
-from overweave.agent.monitor.state import MAX_SERIES, METRIC_HELP
+from overweave.agent.monitor.state import MAX_SERIES, METRIC_HELP, count_project_problems
 from overweave.cli.report.proof.prometheus import Sample, format_textfile
 from overweave.core.findings import Severity
 from overweave.overlay.check.verdict import CheckVerdict
 
-SHARED_WITH_MONITOR = ("healthy", "containers", "probes", "probe_failed", "ports_closed")
+SHARED_WITH_MONITOR = ("healthy", "containers", "probes", "probe_failed", "ports_closed", "project_problems")
 METRICS = {f"overweave_{name}": f"{METRIC_HELP[name]}." for name in SHARED_WITH_MONITOR} | {
     "overweave_check_findings": "Findings that the inventory does not accept.",
     "overweave_check_error": f"1 for each of the first {MAX_SERIES} findings that are errors.",
@@ -64,6 +64,8 @@ def _list_verdict_samples(result: CheckVerdict, *, complete: bool) -> Iterator[S
         network_label = {"network": r.network} if r.network else {}
         yield "probe_failed", {"check": r.check, **network_label, **endpoint_labels, "target": r.target}, 1
     yield "ports_closed", {}, sum(r.state == SUSPECT for r in result.probed.results)
+    for labels, value in count_project_problems((f.check, f.severity) for f in result.findings):
+        yield "project_problems", dict(labels), value
     count = Counter(finding.severity for finding in result.findings)
     for severity in Severity:
         yield "check_findings", {"severity": severity}, count[severity]

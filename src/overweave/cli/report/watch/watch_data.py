@@ -46,6 +46,10 @@ def _host_to_json(row: WatchedHost) -> JsonObject:
         healthy=not row.why,
         time=_timestamp_to_datetime(state.time) if state else None,
         containers=state.containers if state else None,
+        anchors=state.anchors if state else None,
+        warnings=[
+            pick_attributes(result, "check source problem") for result in (state.warnings if state else ())
+        ],
         failures=[
             pick_attributes(result, "check network source_host source target_host target problem")
             for result in failed

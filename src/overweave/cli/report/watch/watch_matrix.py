@@ -116,7 +116,7 @@ def _render_word_row(row: WatchedHost, view: FleetView, *, details: bool) -> Ite
         Text(*cell.value[1:]) for cell in _compute_row_cells(row, [other.name for other in view.rows])
     )
     if details:
-        yield Text(str(row.state.containers) if row.state else "")
+        yield Text(str(row.state.containers - row.state.anchors) if row.state else "")
         yield Text(row.source or "")
     yield _render_host_state(row)
 

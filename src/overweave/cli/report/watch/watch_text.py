@@ -8,7 +8,7 @@ from datetime import datetime
 
 from rich.text import Text
 
-from overweave.agent.model.records import FAILED, REMOTE_PORT
+from overweave.agent.model.records import FAILED, PLACEMENT, REMOTE_PORT, Result
 from overweave.cli.report.proof.matrix import BAD_STYLE, GOOD_STYLE, MAX_NAME_LENGTH, WARNING_STYLE
 from overweave.cli.report.truncation import format_host_ranges
 from overweave.core.grouping import group_by_key
@@ -81,11 +81,13 @@ def _render_verdict(view: FleetView, width: int) -> list[Text]:
 
 def _list_failure_entries(view: FleetView) -> Iterator[LabelledText]:
     """Yield (label, text) for the current failures in `overweave watch`: first the hosts that deliver no
-    results, then one example of a failed probe for each check and host pair."""
+    results, then one example of a failed probe for each check and host pair, then the warnings."""
     for problem, hosts in group_by_key((row.problem, row.name) for row in view.rows if row.problem).items():
         yield Text.assemble(("NO RESULT ", BAD_STYLE), (f"{format_host_ranges(hosts)}  ", "bold")), problem
     failed = (result for state in view.states for result in state.failures if result.state == FAILED)
-    alike = group_by_key(((r.check == REMOTE_PORT, r.check, r.source_host, r.target_host), r) for r in failed)
+    alike = group_by_key(
+        ((r.check == REMOTE_PORT, r.check, r.source_host, _name_target(r)), r) for r in failed
+    )
     for (closed, check, _, _), results in sorted(alike.items(), key=lambda item: item[0][:2]):
         # The anchors have the longest names, and matter least to a user.
         first, *rest = sorted(results, key=lambda result: len(result.direction))
@@ -95,6 +97,14 @@ def _list_failure_entries(view: FleetView) -> Iterator[LabelledText]:
             label.append(f"{to_safe_line(check, MAX_NAME_LENGTH)}  ", "bold"),
             to_safe_line(first.line) + others_note,
         )
+    for result in (result for state in view.states for result in state.warnings):
+        check = f"{to_safe_line(result.check, MAX_NAME_LENGTH)}  "
+        yield Text.assemble(("WARNING ", WARNING_STYLE), (check, "bold")), to_safe_line(result.line)
+
+
+def _name_target(result: Result) -> str:
+    """Return what sets a failure apart from the others of its check and host. Each service gets an entry."""
+    return result.source_id if result.kind == PLACEMENT else result.target_host
 
 
 def _fit_entries(entries: Sequence[LabelledText], wrapped: list[Text], width: int, height: int) -> list[Text]:

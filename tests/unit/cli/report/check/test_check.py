@@ -164,8 +164,10 @@ def test_junit_cases_of_unreachable_host_are_failed_or_skipped_never_passed():
 
 
 def test_check_metric_definitions_do_not_conflict_with_other_prometheus_exports():
+    broken = make_broken_verdict()
+    broken = replace(broken, findings=(*broken.findings, error("placement.crashing", "web keeps crashing")))
     check_families = parse_metric_families(
-        check_metrics.format_check_metrics(make_broken_verdict(), "shop", REPORT_TIME, reason="unreachable")
+        check_metrics.format_check_metrics(broken, "shop", REPORT_TIME, reason="unreachable")
     )
     monitor = parse_metric_families(
         state.format_monitor_metrics(

@@ -1,0 +1,70 @@
+"""Finds the containers that can write to a service's data, although nobody has asked for that."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from overweave.agent.model.health import WRITERS, Ailment
+from overweave.agent.model.placement import DataPlace, is_host_path, is_within
+from overweave.agent.project.state import get_label, get_name
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from overweave.agent.project.project import HostProject
+
+
+def list_own_writers(
+    project: str, place: DataPlace, writers: Sequence[tuple[Any, Any]]
+) -> list[tuple[Any, Any]]:
+    """Return those of the host's containers, each with a writable mount, that the record gives some data."""
+    return [
+        (entry, mount)
+        for entry, mount in writers
+        if [get_label(entry, "service"), mount["Destination"]] in place["mounts"]
+        and (get_label(entry, "project"), get_label(entry, "oneoff")) == (project, "False")
+    ]
+
+
+def find_second_writers(
+    project: HostProject, key: str, writers: Sequence[tuple[Any, Any]]
+) -> Iterator[Ailment]:
+    """Yield an error for each of the host's ``writers`` that is on some data beside its service, unasked."""
+    place = project.record["placement"]["data"][key]
+    if not (own := list_own_writers(project.name, place, writers)):
+        return
+    (owner, owned), services = own[0], {service for service, _ in place["mounts"]}
+    for entry, mount in writers:
+        is_own = get_label(entry, "project") == project.name and get_label(entry, "service") in services
+        if is_own or not (owned["Source"] and is_within(mount["Source"], owned["Source"])):
+            continue
+        is_twin = mount["Destination"] == owned["Destination"] and _have_same_image(entry, owner)
+        if not _is_intended(project, entry, is_twin=is_twin, is_common=is_host_path(key)):
+            name, data = get_name(entry), owned.get("Name") or owned["Source"]
+            problem = f"is not alone on its data: {name} can write to {data}, too"
+            yield Ailment(WRITERS, True, project.name, get_label(owner, "service"), problem, name)
+
+
+def _have_same_image(one: Any, other: Any) -> bool:
+    """Return whether two containers have the same image, in whichever version."""
+    names = {entry["Image"].rpartition("/")[2].partition(":")[0] for entry in (one, other)}
+    return one["ImageID"] == other["ImageID"] or (len(names) == 1 and names != {"sha256"})
+
+
+def _is_intended(project: HostProject, entry: Any, *, is_twin: bool, is_common: bool) -> bool:
+    """Return whether a container may share a service's data.
+
+    It ``is_twin`` if it has the service's image and mount, as a second server would. The data ``is_common``
+    if it is a path of the host, which anybody may use.
+    """
+    if not (container := project.engine.get(f"/containers/{entry['Id']}/json")):
+        return True
+    settings, own_project = container["HostConfig"], get_label(entry, "project")
+    # An image that Compose has built carries the labels of a project, too, but not this one.
+    if not (one_off := get_label(entry, "oneoff")):
+        # `docker run --rm` is how people back a volume up.
+        return not is_twin and (is_common or bool(settings.get("AutoRemove")))
+    if own_project != project.name:
+        return is_common or not is_twin
+    mounting = {name for place in project.record["placement"]["data"].values() for name, _ in place["mounts"]}
+    return one_off == "True" or get_label(entry, "service") in mounting or bool(settings.get("VolumesFrom"))

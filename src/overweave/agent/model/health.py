@@ -1,0 +1,219 @@
+"""The one rule that judges projects: for the end of a change, `check`, `status`, `doctor`, `repair`, `watch`
+and the monitor. Pure."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from .vitals import UNKNOWN_CODE, Vitals
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Container, Iterator, Mapping, Sequence
+
+    from .placement import Placement, ProjectRecord
+
+NOT_RUNNING, MISPLACED, UNHEALTHY = "placement.missing", "placement.stray", "placement.unhealthy"
+CRASHING, RESTARTED, UNFINISHED = "placement.crashing", "placement.restarted", "placement.unfinished"
+WRITERS, LOST_DATA, DISK = "placement.writers", "placement.data", "resources.disk"
+READ_ONLY, HANGING = "resources.read-only", "resources.hanging"
+PROJECT_CHECKS = ("placement.", DISK, READ_ONLY, HANGING)
+"""How the names of the rule's checks begin."""
+MEGABYTE = 1_000_000
+FULL_SHARE, FULL_BYTES, FULL_INODES = 0.05, 32 * MEGABYTE, 100
+"""A disk is full if less than both the share and the amount are free. PostgreSQL gives up at 16 MB."""
+LOW_SHARE, LOW_BYTES = 0.1, 20_000 * MEGABYTE
+HIDDEN_DATA = "is not the folder that its container has mounted"
+
+
+class Ailment(NamedTuple):
+    """Something that is wrong on one host.
+
+    - ``problem``: a predicate for the service, or a whole sentence if there is none.
+    - ``container``: the name of the one at fault, if any.
+    - ``path``: that of the data or the disk, if it is about one.
+    - ``is_doubtful``: a few seconds will show whether it is a fault.
+    - ``may_heal``: it may end by itself, if its cause has just gone.
+    """
+
+    check: str
+    is_error: bool
+    project: str
+    service: str
+    problem: str
+    container: str = ""
+    path: str = ""
+    is_doubtful: bool = False
+    may_heal: bool = False
+
+    @property
+    def line(self) -> str:
+        subject = f"service {self.service} of project {self.project} " if self.service else ""
+        return subject + self.problem
+
+    @property
+    def alias(self) -> str:
+        """The name by which `check: accept:` knows the service, whatever its containers' numbers are."""
+        return f"{self.project}-{self.service}-1" if self.service else self.project
+
+
+class Disk(NamedTuple):
+    """The file system under ``path``, which has the ``content``. Sizes leave out what is reserved."""
+
+    path: str
+    content: str
+    size: int
+    free: int
+    inodes: int = 0
+    free_inodes: int = 0
+    is_read_only: bool = False
+    hangs: bool = False
+
+    @property
+    def used_share(self) -> float:
+        """Of its space or of its inodes, whichever is higher."""
+        pairs = ((self.free, self.size), (self.free_inodes, self.inodes))
+        return max((1 - free / total for free, total in pairs if total), default=0)
+
+
+class HostHealth(NamedTuple):
+    """What a host has observed of its projects. ``data`` is what is wrong with theirs."""
+
+    containers: Sequence[Vitals] = ()
+    data: Sequence[Ailment] = ()
+    disks: Sequence[Disk] = ()
+
+    @classmethod
+    def decode(cls, value: Any) -> HostHealth:
+        containers, data, disks = value
+        return cls(
+            [Vitals(*row) for row in containers],
+            [Ailment(*row) for row in data],
+            [Disk(*row) for row in disks],
+        )
+
+    @property
+    def serving(self) -> tuple[str, ...]:
+        """The services for whose replicas on other hosts this one can stand in, as by `name_service`."""
+        able = (c for c in self.containers if c.is_serving and not c.is_entrance)
+        return tuple(sorted({name_service(c.project, c.service) for c in able}))
+
+
+def name_service(project: str, service: str) -> str:
+    return f"{project}/{service}"
+
+
+def judge_project(
+    project: str, record: ProjectRecord, health: HostHealth, serving: Mapping[str, Container[str]]
+) -> Iterator[Ailment]:
+    """Yield what is wrong with a project on the host of the ``record``. ``serving`` has the
+    `HostHealth.serving` of other hosts."""
+    placement, host = record["placement"], record["host"]
+    by_service: dict[str, list[Vitals]] = {}
+    for container in health.containers:
+        if container.project == project:
+            by_service.setdefault(container.service, []).append(container)
+    for service, hosts in placement["services"].items():
+        own = by_service.get(service, [])
+        if host not in hosts:
+            yield from _judge_strays(placement, host, own)
+        elif placement["is_down"]:
+            continue
+        elif service in placement["jobs"]:
+            yield from _judge_job(own)
+        else:
+            key = name_service(project, service)
+            # If the project was started under other names for the hosts, any of them may be meant.
+            others = serving.keys() & hosts if host in serving else serving
+            has_stand_in = bool(hosts[1:]) and any(key in serving[other] for other in others)
+            yield from _judge_server(project, service, own, has_stand_in=has_stand_in)
+    yield from (ailment for ailment in health.data if ailment.project == project)
+
+
+def _blame(container: Vitals, check: str, problem: str, *, is_error: bool) -> Ailment:
+    problem = f"{problem}: {container.describe_trouble()}"
+    # Without its exit code, a worker that ends after each round looks like one that crashes.
+    is_doubtful = (
+        container.exit_code == UNKNOWN_CODE if container.is_looping else container.state == "restarting"
+    )
+    ailment = Ailment(check, is_error, container.project, container.service, problem, container.name)
+    may_heal = (container.is_alive and not container.is_frozen) or bool(container.start_error)
+    return ailment._replace(is_doubtful=is_doubtful, may_heal=may_heal)
+
+
+def _judge_server(
+    project: str, service: str, own: Sequence[Vitals], *, has_stand_in: bool
+) -> Iterator[Ailment]:
+    is_served = has_stand_in or any(container.is_well for container in own)
+    if not own:
+        yield Ailment(NOT_RUNNING, not is_served, project, service, "is placed here, and does not run")
+    for container in own:
+        check = UNHEALTHY if container.state == "running" else NOT_RUNNING
+        if container.is_looping:
+            # Each start attracts requests that the next crash loses, however many replicas are well.
+            yield _blame(container, CRASHING, "keeps crashing", is_error=True)
+        elif container.is_well:
+            if container.has_crashed:
+                yield _blame(container, RESTARTED, "has crashed", is_error=False)
+        elif is_served:
+            yield _blame(container, check, "has a sick replica", is_error=False)
+        elif check == UNHEALTHY:
+            yield _blame(container, check, "has no healthy container", is_error=True)
+        else:
+            yield _blame(container, check, "is placed here, and does not run", is_error=True)
+
+
+def _judge_job(own: Sequence[Vitals]) -> Iterator[Ailment]:
+    for container in own:
+        if container.is_looping or (container.state == "exited" and container.exit_code):
+            yield _blame(container, UNHEALTHY, "has failed", is_error=False)
+
+
+def _judge_strays(placement: Placement, host: str, own: Sequence[Vitals]) -> Iterator[Ailment]:
+    for container in [container for container in own if container.state == "running"][:1]:
+        service = container.service
+        if container.has_volume or service in placement["stateful"]:
+            problem = "runs here with its own data"
+        elif host in placement["abandoned"].get(service, ()):
+            problem = "still runs here"
+        else:
+            continue
+        problem += f", and is placed on {', '.join(placement['services'][service])}"
+        yield Ailment(MISPLACED, True, container.project, service, problem, container.name)
+
+
+def judge_homeless(project: str, placement: Placement, members: Collection[str]) -> Iterator[Ailment]:
+    """Yield an error for each service whose hosts are all no ``members`` of the fleet any more."""
+    for service, hosts in () if placement["is_down"] else placement["services"].items():
+        if service not in placement["jobs"] and not any(host in members for host in hosts):
+            problem = f"runs nowhere: {', '.join(hosts)} has left the fleet"
+            yield Ailment(NOT_RUNNING, True, project, service, problem)
+
+
+def list_unfinished(record: ProjectRecord) -> list[str]:
+    """Return the services whose change is half done."""
+    begun = {*record["history"]["unfinished"], *record["journal"]}
+    return [] if record["placement"]["is_down"] else sorted(begun)
+
+
+def judge_disks(disks: Sequence[Disk]) -> Iterator[Ailment]:
+    """Yield an error for each disk that takes no more data, and a warning for each that soon won't."""
+    for disk in disks:
+        space = f"{disk.free // MEGABYTE} of {disk.size // MEGABYTE} MB are free"
+        files = f"it can take {disk.free_inodes} more files"
+        check = DISK
+        if disk.hangs:
+            check, is_error, problem = HANGING, True, "does not answer"
+        elif disk.is_read_only:
+            check, is_error, problem = READ_ONLY, True, "is read-only"
+        elif disk.free < min(FULL_BYTES, FULL_SHARE * disk.size):
+            is_error, problem = True, f"is full: {space}"
+        elif disk.free_inodes < min(FULL_INODES, FULL_SHARE * disk.inodes):
+            is_error, problem = True, f"is full: {files}"
+        elif disk.free < min(LOW_BYTES, LOW_SHARE * disk.size):
+            is_error, problem = False, f"is nearly full: {space}"
+        elif disk.free_inodes < LOW_SHARE * disk.inodes:
+            is_error, problem = False, f"is nearly full: {files}"
+        else:
+            continue
+        problem = f"the disk of {disk.path}, with {disk.content}, {problem}"
+        yield Ailment(check, is_error, "", "", problem, path=disk.path)

@@ -1,0 +1,166 @@
+"""Applies the rule for projects in each of the monitor's rounds."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import time
+from typing import TYPE_CHECKING
+
+from overweave.agent.check.survey import ENGINE_SECONDS, ContainerSurveyor, Survey
+from overweave.agent.health.observer import HealthObserver
+from overweave.agent.model.health import (
+    NOT_RUNNING,
+    UNFINISHED,
+    UNHEALTHY,
+    Ailment,
+    HostHealth,
+    judge_disks,
+    judge_homeless,
+    judge_project,
+    list_unfinished,
+    name_service,
+)
+from overweave.agent.model.placement import STATE_FOLDER, ProjectRecord, describe_damage
+from overweave.agent.model.records import LOCK_PATH, MAX_FIELD_ITEMS, MAX_TEXT_LENGTH, Listing, Result
+from overweave.agent.project.state import read_records
+from overweave.agent.runtime.engine import EngineClient, EngineError
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping, Sequence
+
+BLIND_SECONDS = 60
+"""For so long, the last observation stands if the engine keeps silent about a container that it starts."""
+CHANGE_SECONDS = 120
+"""For so long, any run that changes the host excuses a new fault. It may only be waiting for a yes."""
+MAX_ASKED_HOSTS = 5
+
+
+class ChangeExcuses:
+    """Tells the errors that a running change explains, such as a service that has not yet arrived."""
+
+    def __init__(self) -> None:
+        self._since: dict[tuple[str, str], float] = {}
+
+    def excuse_errors(
+        self, ailments: Sequence[Ailment], changing: Collection[str], now: float, *, is_locked: bool
+    ) -> list[Ailment]:
+        """Return the ailments without those that a change explains. An error that is older than the run which
+        has the host's lock stays. ``changing`` has the projects with an unfinished change."""
+        subjects = {(a.project, a.service) for a in ailments if a.is_error and a.project}
+        self._since = {key: self._since.get(key, now) if is_locked else float("inf") for key in subjects}
+        excused = {
+            key
+            for key, since in self._since.items()
+            if since <= now and (key[0] in changing or now - since < CHANGE_SECONDS)
+        }
+        return [a for a in ailments if (a.project, a.service) not in excused]
+
+
+class ProjectWatch:
+    """Observes and judges a host's projects. ``witnesses`` are the other hosts that the next round should
+    ask, because they may stand in for a sick replica."""
+
+    def __init__(self, host: str, *, keeps_notes: bool = False) -> None:
+        self.witnesses: list[str] = []
+        self._host, self._keeps_notes = host, keeps_notes
+        self._engine, self._observer = EngineClient(ENGINE_SECONDS), HealthObserver(ENGINE_SECONDS)
+        self._surveyor, self._excuses = ContainerSurveyor(host), ChangeExcuses()
+        self._stamps: object = None
+        self._records: dict[str, ProjectRecord] = {}
+        self._damage: dict[str, str] = {}
+        self._seen: tuple[dict[str, ProjectRecord], HostHealth] = {}, HostHealth()
+        self._seen_time = float("-inf")
+
+    @property
+    def disk_use(self) -> float:
+        """The used share of the fullest disk."""
+        return max((disk.used_share for disk in self._seen[1].disks), default=0)
+
+    def survey_host(self) -> Survey:
+        """Survey the host's containers, and observe the projects. Raises `EngineError`."""
+        return self._surveyor.survey()._replace(serving=self.observe_projects().serving[:MAX_FIELD_ITEMS])
+
+    def observe_projects(self) -> HostHealth:
+        """Look at the projects' containers, data and disks. Raises `EngineError`."""
+        self._reload_changed_records()
+        try:
+            health = HostHealth()
+            if self._records:
+                health = self._observer.observe(self._records, self._engine.get("/containers/json?all=1"))
+            self._seen, self._seen_time = (self._records, health), time.monotonic()
+        except (EngineError, OSError, LookupError, TypeError, ValueError) as e:
+            if time.monotonic() - self._seen_time > BLIND_SECONDS:
+                raise EngineError(f"the projects can't be examined: {e}") from e
+        if self._keeps_notes:
+            self._observer.containers.crashes.save_notes()
+        return self._seen[1]
+
+    def _reload_changed_records(self) -> None:
+        stamps = None
+        with contextlib.suppress(OSError), os.scandir(STATE_FOLDER) as files:
+            stamps = {f.name: (f.inode(), f.stat().st_ctime_ns) for f in files if f.name.endswith(".json")}
+        if stamps != self._stamps:
+            self._stamps, (self._records, self._damage) = stamps, read_records()
+
+    def judge_projects(self, others: Mapping[str, Listing], members: Collection[str]) -> list[Ailment]:
+        """Return what is wrong by the last observation. ``others`` has this round's lists of some of the
+        fleet's ``members``."""
+        records, health = self._seen
+        serving = {self._host: (), **{host: listing.serving for host, listing in others.items()}}
+        ailments = [*judge_disks(health.disks)]
+        for project, reason in self._damage.items():
+            ailments.append(Ailment(NOT_RUNNING, True, project, "", describe_damage(project, reason)))
+        for project, record in records.items():
+            ailments += judge_project(project, record, health, serving)
+            ailments += self._judge_record(project, record, members)
+        self.witnesses = [*dict.fromkeys(_iter_witnesses(ailments, records, serving))][: 2 * MAX_ASKED_HOSTS]
+        changing = [name for name, record in records.items() if _is_changing(record)]
+        is_locked = any(ailment.is_error for ailment in ailments) and _is_locked_for_change()
+        return self._excuses.excuse_errors(ailments, changing, time.monotonic(), is_locked=is_locked)
+
+    def _judge_record(
+        self, project: str, record: ProjectRecord, members: Collection[str]
+    ) -> Iterator[Ailment]:
+        if unfinished := list_unfinished(record):
+            problem = f"a change of {', '.join(unfinished)} in project {project} is half done"
+            yield Ailment(UNFINISHED, True, project, "", problem)
+        # Otherwise the project was started under other names for the hosts.
+        if record["host"] == self._host:
+            yield from judge_homeless(project, record["placement"], members)
+
+
+def _iter_witnesses(
+    ailments: Sequence[Ailment], records: Mapping[str, ProjectRecord], serving: Mapping[str, Collection[str]]
+) -> Iterator[str]:
+    """Yield, for each sick service, a host that stands in for it, or else some that might."""
+    for sick in (a for a in ailments if a.service and a.check in (NOT_RUNNING, UNHEALTHY)):
+        able = [host for host in serving if name_service(sick.project, sick.service) in serving[host]]
+        yield from able[:1] or records[sick.project]["placement"]["services"][sick.service][:MAX_ASKED_HOSTS]
+
+
+def _is_changing(record: ProjectRecord) -> bool:
+    """Return whether a change of a project, or its first start, has begun and not ended."""
+    return bool(list_unfinished(record)) or not record["history"]["running"]
+
+
+def _is_locked_for_change() -> bool:
+    try:
+        with open(LOCK_PATH, "rb") as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as e:
+        return isinstance(e, BlockingIOError)
+    return False
+
+
+def describe_ailment(ailment: Ailment, host: str) -> Result:
+    """Return an ailment as the result of a probe."""
+    return Result(
+        ailment.check,
+        source_host=host,
+        source=ailment.container or ailment.alias,
+        source_id=ailment.alias,
+        target_id=f"{ailment.check} {ailment.container}{ailment.path}"[:MAX_TEXT_LENGTH],
+        problem=ailment.line[:MAX_TEXT_LENGTH],
+    )

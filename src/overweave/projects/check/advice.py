@@ -1,0 +1,148 @@
+"""Turns what the rule for projects has found into findings, each with its next step. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from itertools import pairwise
+from shlex import quote
+
+from overweave.agent.model.health import (
+    CRASHING,
+    DISK,
+    HANGING,
+    HIDDEN_DATA,
+    LOST_DATA,
+    MISPLACED,
+    READ_ONLY,
+    RESTARTED,
+    WRITERS,
+    Ailment,
+)
+from overweave.agent.model.releases import History, describe_change, list_lineage
+from overweave.agent.model.vitals import Vitals
+from overweave.core.findings import Finding, error, warning
+from overweave.core.printable import to_safe_line
+from overweave.projects.releases.advice import advise_on_catching_up, advise_on_unfinished
+from overweave.projects.releases.history import find_history
+from overweave.projects.survey.facts import States, find_placement
+
+CONSEQUENCES = {
+    MISPLACED: "each copy has its own data, and clients reach any of them",
+    WRITERS: "two servers on the same files destroy them",
+    LOST_DATA: "what it writes now goes to the wrong place",
+}
+MAX_LOG_LINES = 8
+RELEASE_SECONDS = 3600
+"""A container that is so much younger than a release was made by something else, such as a drain."""
+
+
+def explain_ailment(ailment: Ailment, host: str, states: States, now: float) -> Finding:
+    """Return the finding for an ailment on a host, or on none for ""."""
+    containers = states[host].health.containers if host else ()
+    container = next((found for found in containers if found.name == ailment.container), None)
+    finding = (error if ailment.is_error else warning)(
+        ailment.check,
+        to_safe_line(ailment.line, 600),
+        matters=CONSEQUENCES.get(ailment.check, ""),
+        fix=to_safe_line(_advise(ailment, host, states, container, now), 1000),
+        host=host,
+    )
+    lines = container.log.splitlines()[-MAX_LOG_LINES:] if container else []
+    return replace(
+        finding,
+        containers=tuple(filter(None, (ailment.alias, ailment.container))),
+        log=tuple(to_safe_line(line, 300) for line in lines if line.strip()),
+    )
+
+
+def _advise(ailment: Ailment, host: str, states: States, container: Vitals | None, now: float) -> str:
+    project, service = quote(ailment.project), quote(ailment.service)
+    if ailment.check in (DISK, READ_ONLY, HANGING):
+        return _advise_on_disk(ailment)
+    if not host:
+        return f"`overweave up -p {project} --place {service}=HOST --start-empty {service}` starts it afresh"
+    if ailment.check == MISPLACED:
+        strays = " ".join(quote(found.name) for found in states[host].list_containers(ailment.service))
+        return f"`docker rm -f {strays}` there, which keeps its volumes"
+    if ailment.check == WRITERS:
+        return f"`docker stop {quote(ailment.container)}` there; if it only reads, mount the data with :ro"
+    if ailment.check == LOST_DATA:
+        return _advise_on_data(ailment, has_container=bool(states[host].list_containers(ailment.service)))
+    if advice := _advise_on_change(ailment.project, ailment.service, states):
+        return advice
+    if not container:
+        return f"`{advise_on_catching_up(ailment.project, find_history(states))}` starts it"
+    return _advise_on_container(ailment, container, states, now)
+
+
+def _advise_on_disk(ailment: Ailment) -> str:
+    path = quote(ailment.path)
+    if ailment.check == HANGING:
+        return "`dmesg` there names a failing disk or file server"
+    if ailment.check == READ_ONLY:
+        return f"look for errors of the disk in dmesg, then `mount -o remount,rw $(stat -c %m {path})` there"
+    option = "--inodes" if ailment.problem.endswith("files") else "-a"
+    return f"make room: `du -xh {option} $(stat -c %m {path}) | sort -h | tail` there shows what fills it"
+
+
+def _advise_on_data(ailment: Ailment, *, has_container: bool) -> str:
+    project, service = quote(ailment.project), quote(ailment.service)
+    command = f"overweave restart -p {project} {service}" if has_container else f"overweave up -p {project}"
+    if ailment.problem.endswith(HIDDEN_DATA):
+        return f"save what it has written since it started; then `{command}` mounts the present folder"
+    return f"mount its disk or restore its data there, then `{command}`"
+
+
+def _advise_on_container(ailment: Ailment, container: Vitals, states: States, now: float) -> str:
+    words, name = f"-p {quote(container.project)} {quote(container.service)}", quote(container.name)
+    steps = ["give it a higher mem_limit, or its host more memory"] if container.was_out_of_memory else []
+    if ailment.check == CRASHING:
+        steps += filter(None, [advise_on_release(container, find_history(states), now)])
+    elif ailment.check == RESTARTED or container.service in find_placement(states)["jobs"]:
+        pass
+    elif container.state == "paused":
+        steps.append(f"`docker unpause {name}` there")
+    elif container.state == "running":
+        steps.append(f"unless it waits for another service, `docker restart {name}` there")
+    elif container.state != "restarting":
+        steps.append(f"{'remove that cause, then ' * bool(container.start_error)}`overweave start {words}`")
+    return "; ".join((*steps, f"`overweave logs {words}` has its log"))
+
+
+def advise_on_release(container: Vitals, history: History, now: float) -> str:
+    """Return the rollback that ends a container's crash loop, if that began with a release; else ""."""
+    service, lineage = container.service, list_lineage(history)
+    # Docker's pause after a quick crash doubles from 0.1 s to a minute.
+    pauses = 0.1 * 2 ** min(container.restarts, 10) + 60 * max(0, container.restarts - 10)
+    if container.age > (container.restarts + 1) * (2 * container.usual_run + 5) + pauses + 30:
+        return ""  # It has run well for a while.
+    for release, before in pairwise(lineage):
+        if describe_change(release["versions"].get(service), history["running"].get(service)):
+            return ""
+        if not describe_change(before["versions"].get(service), release["versions"].get(service)):
+            continue
+        is_current = release is lineage[0]
+        is_from_release = now - container.age < release["time"] + RELEASE_SECONDS
+        if not (is_from_release and (is_current or service in before["versions"])):
+            return ""
+        command = (
+            f"overweave rollback -p {quote(container.project)}{'' if is_current else f' {quote(service)}'}"
+        )
+        return f"it has crashed ever since release {release['number']}: `{command}` takes that back"
+    return ""
+
+
+def _advise_on_change(project: str, service: str, states: States) -> str:
+    """Return the ways on from a service's unfinished change; "" if it has none."""
+    history, word = find_history(states), quote(service)
+    advice = advise_on_unfinished(project, history, [service]) if service in history["attempts"] else ""
+    for place in find_placement(states)["data"].values():
+        is_moving = place["next"] and place["hosts"] and not {*place["next"]} & {*place["hosts"]}
+        if is_moving and any(name == service for name, _ in place["mounts"]):
+            # Format 1 has not recorded which task began it.
+            by_up = (
+                f"`overweave up --move-data {word}` finishes it, and goes back with "
+                f"`--place {word}={','.join(place['hosts'])}`"
+            )
+            return f"its move is unfinished: {advice or by_up}"
+    return advice

@@ -1,0 +1,151 @@
+"""Applies the rule for projects to all hosts, and adds what only their records together show."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Container, Iterator, Mapping
+
+from overweave.agent.model.health import (
+    NOT_RUNNING,
+    UNFINISHED,
+    Ailment,
+    judge_disks,
+    judge_homeless,
+    judge_project,
+    list_unfinished,
+)
+from overweave.agent.model.placement import Placement, advise_on_damage, describe_damage
+from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN
+from overweave.core.findings import Finding, error, warning
+from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
+from overweave.core.protocols import Activity
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import describe_control_plane
+from overweave.overlay.session import Session
+from overweave.projects.releases.advice import advise_on_catching_up, advise_on_unfinished
+from overweave.projects.releases.history import find_history, get_attempt
+from overweave.projects.survey.facts import States, find_differing_replicas, find_placement, survey_fleet
+
+from .advice import explain_ailment
+
+CHANGE_NAMES = {ROLLBACK: "a rollback", DRAIN: "a drain", UNDRAIN: "the return", FAIL_OVER: "a fail-over"}
+PATIENCE_SECONDS = 40
+"""How long an error that may pass is watched. That is one of Docker's default health intervals, and a bit."""
+Ignored = Container[tuple[str, str]]
+
+
+def judge_services(
+    session: Session, names: Collection[str], ignored: Ignored, *, is_patient: bool
+) -> list[Finding]:
+    """Return the findings of the projects' services, data and disks. See `check_placements`."""
+    deadline = session.clock.monotonic() + PATIENCE_SECONDS
+    while True:
+        surveyed, errors = survey_fleet(session, with_health=True)
+        projects = {name: states for name, states in surveyed.items() if name in names or not names}
+        ailments = [*_iter_ailments(projects, ignored)]
+        failing = [(host, ailment) for host, ailment, _ in ailments if ailment.is_error]
+        may_pass = all(found.is_doubtful or (is_patient and found.may_heal) for _, found in failing)
+        if not (failing and may_pass) or session.clock.monotonic() > deadline:
+            break
+        host, first = failing[0]
+        session.progress(host, Activity(to_safe_line(f"watching whether {first.container} recovers")))
+        session.clock.pause(2)
+    findings = [
+        error("placement.unmeasured", f"its services are unknown: {e.message}", host=host)
+        for host, e in errors.items()
+    ]
+    findings += (found for name, states in projects.items() for found in _find_damage(name, states))
+    findings += (explain_ailment(ailment, host, states, time.time()) for host, ailment, states in ailments)
+    for name, states in projects.items():
+        findings += _judge_records(session, name, states, ignored)
+    return findings
+
+
+def _iter_ailments(projects: Mapping[str, States], ignored: Ignored) -> Iterator[tuple[str, Ailment, States]]:
+    """Yield each ailment with its host and its project's states. Disks come first: they explain the rest."""
+    hosts = next(iter(projects.values()), {})
+    for host, state in hosts.items():
+        yield from ((host, ailment, hosts) for ailment in judge_disks(state.health.disks))
+    serving = {host: state.health.serving for host, state in hosts.items()}
+    for name, states in projects.items():
+        placement = find_placement(states)
+        for host, state in states.items():
+            record = state.record | {"placement": placement, "host": host}
+            for ailment in judge_project(name, record, state.health, serving):
+                is_meant = ailment.check == NOT_RUNNING and (name, ailment.service) in ignored
+                yield host, ailment._replace(is_error=ailment.is_error and not is_meant), states
+
+
+def _judge_records(session: Session, name: str, states: States, ignored: Ignored) -> Iterator[Finding]:
+    placement = find_placement(states)
+    if not placement["serial"]:
+        return
+    yield from _find_unfinished(name, states, ignored)
+    yield from _warn_of_skipped_hosts(name, placement, states)
+    for service, hosts in find_differing_replicas(states).items():
+        # A host that is behind has its own finding, with the right command.
+        if service not in placement["behind"]:
+            yield _warn_of_images(name, service, hosts)
+    lost = [a for a in judge_homeless(name, placement, session.hosts) if (name, a.service) not in ignored]
+    if lost and not session.not_asked and _names_all_members(session):
+        yield from (explain_ailment(ailment, "", states, time.time()) for ailment in lost)
+
+
+def _find_damage(project: str, states: States) -> Iterator[Finding]:
+    name = to_safe_line(project)
+    for host, state in states.items():
+        if state.damage:
+            yield error(
+                "placement.unmeasured",
+                describe_damage(name, state.damage),
+                matters="no task can work on that project",
+                fix=advise_on_damage(name, state.damage),
+                host=host,
+            )
+
+
+def _find_unfinished(project: str, states: States, ignored: Ignored) -> Iterator[Finding]:
+    history = find_history(states)
+    begun = {
+        name for state in states.values() for name in list_unfinished(state.record | {"history": history})
+    }
+    if any(state.record["placement"]["is_down"] for state in states.values()):
+        return
+    names = sorted(name for name in begun if (project, name) not in ignored)
+    for kind, own in group_by_key((get_attempt(history, name)["kind"], name) for name in names).items():
+        change = CHANGE_NAMES.get(kind, "an update")
+        yield error(
+            UNFINISHED,
+            to_safe_line(f"{change} of {', '.join(own)} in project {project} is half done", 500),
+            matters="the hosts may run different versions",
+            fix=to_safe_line(advise_on_unfinished(project, history, own), 1000),
+        )
+
+
+def _warn_of_skipped_hosts(project: str, placement: Placement, states: States) -> Iterator[Finding]:
+    behind = {} if placement["is_down"] else placement["behind"]
+    for host, names in group_by_key((host, name) for name, hosts in behind.items() for host in hosts).items():
+        yield warning(
+            "placement.behind",
+            to_safe_line(
+                f"{host} is behind with {', '.join(names)} of project {project}: an update has skipped it",
+                500,
+            ),
+            fix=f"`{advise_on_catching_up(project, find_history(states))}`, when it answers",
+        )
+
+
+def _warn_of_images(project: str, service: str, hosts: dict[str, list[str]]) -> Finding:
+    images = "; ".join(f"{content[-12:]} on {', '.join(found)}" for content, found in hosts.items())
+    return warning(
+        "placement.images",
+        to_safe_line(f"service {service} of project {project} runs different images: {images}", 500),
+        matters="clients get either version",
+        fix="`overweave up` gives all hosts the same; a service with data needs `--pull`",
+    )
+
+
+def _names_all_members(session: Session) -> bool:
+    control_plane = describe_control_plane(gather_facts(session))
+    return not (control_plane.unnamed_engines or control_plane.down)
