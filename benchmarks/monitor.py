@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import json
+import tempfile
 import time
 from collections.abc import Sequence
+from pathlib import Path
 
 from overweave.agent.check.survey import YOUNG_SECONDS
 from overweave.agent.monitor.rounds import INTERVAL_SECONDS
@@ -11,6 +14,7 @@ from overweave.lab import LabHost
 from overweave.lab.waiting import wait_for
 
 from .targets import Target, conclude
+from .tools import install_revision
 from .workload import Workload, deployed, is_healthy, journal, must, parser_of, usage
 
 HOSTS, SCRAPE_SECONDS = 3, 15
@@ -33,7 +37,12 @@ def main(words: Sequence[str]) -> int:
     parser = parser_of("monitor", __doc__)
     parser.add_argument("--containers", type=int, default=50, help="on each host (default: %(default)s)")
     parser.add_argument("--seconds", type=int, default=120, help="to measure its cost (default: %(default)s)")
+    parser.add_argument(
+        "--against", metavar="REVISION", help="only compare its cost with this commit's, on a project of `up`"
+    )
     wanted = parser.parse_args(words)
+    if wanted.against:
+        return _compare_costs(wanted.subnet, wanted.against, wanted.containers, wanted.seconds)
     with deployed(HOSTS, wanted.subnet, "--monitor") as workload:
         workload.start(range(wanted.containers))
         time.sleep(YOUNG_SECONDS + INTERVAL_SECONDS)
@@ -50,6 +59,38 @@ def main(words: Sequence[str]) -> int:
         Target("its peak memory", 30, "MB", peak),
         Target("from a fault to red, the slowest", 20, "s", max(delays.values())),
     )
+
+
+def _compare_costs(subnet: str, revision: str, containers: int, seconds: int) -> int:
+    """Measure both builds' monitors in turn, on two hosts that run the same project."""
+    former, figures = install_revision(revision), []
+    with deployed(2, subnet, checkout=former) as workload, tempfile.TemporaryDirectory() as folder:
+        places = _write_project(workload, Path(folder), containers)
+        workload.must("up", "--yes", "--compose", folder, *places, checkout=former)
+        # A monitor looks closer at a container in its first minute.
+        time.sleep(60)
+        for name, checkout in ((revision, former), ("now", None)):
+            workload.must("deploy-overlay", "--yes", "--monitor", checkout=checkout)
+            workload.wait_until_healthy()
+            share = _share_of_a_core(workload.hosts, seconds)
+            figures.append((share, max(usage(host).peak_megabytes for host in workload.hosts)))
+            print(f"{name}: {share:.2f} % of a core, {figures[-1][1]:.1f} MB", flush=True)
+    processor, memory = (now / before for before, now in zip(*figures, strict=True))
+    return conclude(
+        Target(f"processor time, against {revision}", 1.2, "x", processor),
+        Target(f"peak memory, against {revision}", 1.2, "x", memory),
+    )
+
+
+def _write_project(workload: Workload, folder: Path, containers: int) -> list[str]:
+    """Write a project with so many containers on the first host, one in five with a volume, and five on the
+    second. Return the options that place them."""
+    server = {"image": workload.fleet.images.probe, "command": "httpd -f", "stop_signal": "KILL"}
+    stores = {f"db{number}": server | {"volumes": [f"db{number}:/data"]} for number in range(containers // 5)}
+    services = stores | {"web": server | {"scale": containers - len(stores)}, "far": server | {"scale": 5}}
+    project = {"name": "bench", "services": services, "volumes": dict.fromkeys(stores)}
+    (folder / "compose.yaml").write_text(json.dumps(project))
+    return [f"--place={name}=host{2 if name == 'far' else 1}" for name in services]
 
 
 def _share_of_a_core(hosts: Sequence[LabHost], seconds: int) -> float:
