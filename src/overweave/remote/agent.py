@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+import zlib
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import cache
@@ -38,15 +39,15 @@ ns=$1 && shift
 exec nsenter --net="$ns" "$python" -I -S -c "$@"
 """
 LOADER = """\
-import _signal, os, sys
+import _signal, os, sys, zlib
 _signal.alarm(int(sys.argv.pop(1)))
 size, text = int(sys.argv.pop(1)), b""
 while len(text) < size:
     text += os.read(0, size - len(text)) or sys.exit(1)
-exec(text)
+exec(zlib.decompress(text))
 """
-"""Python code that reads the program from standard input, and not a byte more. In argv, sudo would log all of
-it."""
+"""Python code that reads the compressed program from standard input, and not a byte more. In argv, sudo would
+log all of it."""
 
 
 def find_program_module(program: str) -> str:
@@ -100,6 +101,12 @@ sys.exit(module.main(*sys.argv[1:]))
 """
 
 
+@cache
+def _compress_program(name: str) -> bytes:
+    """Return a program at a third of its size: each run uploads it to each host."""
+    return zlib.compress(bundle_program(name, cached=True).encode(), 1)
+
+
 def start_program_stream(
     reader: Reader, name: str, token: str, arguments: Iterable[object], *, seconds: int, namespace: str = ""
 ) -> Stream:
@@ -109,7 +116,7 @@ def start_program_stream(
     ("" for the host's). The program is killed after ``seconds``. For line-based output, use
     `AgentProgram`.
     """
-    text = bundle_program(name, cached=True).encode()
+    text = _compress_program(name)
     words = map(str, (seconds, len(text), token, *arguments))
     return reader.start(replace(query_script(START_SCRIPT, namespace, LOADER, *words), stdin=text))
 

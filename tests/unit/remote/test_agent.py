@@ -6,6 +6,7 @@ import itertools
 import shutil
 import subprocess
 import sys
+import zlib
 
 import pytest
 from tests.unit.remote.facts.streams import ScriptedStreamHost
@@ -113,7 +114,7 @@ def test_remote_program_gets_its_source_code_on_stdin_and_its_parameters_in_argv
     place = ScriptedStreamHost()
     start_program(place, namespace="/proc/7/ns/net")
     namespace, _, *words = place.command.words[4:]
-    assert place.command.stdin == bundle_program("path_mtu", cached=True).encode()
+    assert zlib.decompress(place.command.stdin) == bundle_program("path_mtu", cached=True).encode()
     assert (namespace, words) == ("/proc/7/ns/net", ["9", str(len(place.command.stdin)), "t", "1", "51820"])
 
 
