@@ -12,6 +12,7 @@ from tests.lab.slot import NET
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
+from overweave.networks.declared.shim import derive_shim_device_name
 
 pytestmark = pytest.mark.lab
 RUN_CONTAINER = "docker run -d --name {0} --stop-signal KILL --restart always busybox:1.30.1 sleep 9999"
@@ -97,6 +98,10 @@ def test_macvlan_network_connects_hosts_survives_reboot_and_is_destroyed(apart):
         "all of it is there after a boot"
     )
     assert "0% packet loss" in apart.do("host1", f"ping -c 1 -W 2 {NET}.130")
+
+    apart.do("host1", f"ip link delete {derive_shim_device_name('lan')}")
+    run_apply_networks(apart, make_declared_networks()).ok()
+    assert " 0% packet loss" in apart.do("host1", f"ping -c 1 -W 2 {NET}.130")
 
     apart.do("host1", "docker network create theirs > /dev/null")
     apart.do("host1", "docker run -d --name theirs --network shop busybox:1.30.1 sleep 9999 > /dev/null")

@@ -80,7 +80,7 @@ def test_no_request_reaches_the_old_database_after_a_fail_over(tmp_path, backend
 
         if fault == "partition":
             if backend == "swarm":
-                shop.on(1, "systemctl is-enabled overweave-fence && systemctl restart overweave-fence")
+                shop.on(2, "systemctl restart nftables docker")
             lost.run(("iptables", "-w", "-D", "INPUT", "-i", "eth0", "-j", "DROP"))
             faults.clear_faults(lost)
         else:
@@ -105,4 +105,6 @@ def test_no_request_reaches_the_old_database_after_a_fail_over(tmp_path, backend
         assert shop.on(3, "docker exec shop-web-1 sh -c 'echo $VERSION'") == "2\n"
         assert shop.on(3, "cat /var/lib/docker/volumes/shop_data/_data/row") == "old\n"
         assert {*list_answers()[before:]} == {"restored"}
-        shop.on(1, f"! iptables -t raw -S | grep FENCE && test ! -e {fence.FOLDER}")
+        shop.on(
+            1, f"! (iptables-save; ip xfrm policy) | grep -e FENCE -e port.7946 && test ! -e {fence.FOLDER}"
+        )

@@ -29,6 +29,7 @@ from .engines import python
 from .interface.lookup import backend_of
 from .planning import gateway_bridge
 from .planning.abandoned import plan_readmission
+from .planning.fence import plan_fence_upkeep
 from .planning.network import LEFTOVER_PROBE_REASON
 from .preflight.checks import run_preflight_checks
 from .tunnel import move
@@ -75,7 +76,8 @@ def plan_deployment(
             else plan_firewall_closing(facts, opened)
         )
         plan = Plan(opened.stages + plan.stages + closed.stages)
-    return Plan(plan_readmission(facts).stages + _enable_rollback(plan, facts).stages)
+    fences = plan_fence_upkeep(facts).stages + plan_readmission(facts).stages
+    return Plan(fences + _enable_rollback(plan, facts).stages)
 
 
 def _add_tunnel_and_monitors(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:

@@ -50,7 +50,7 @@ class SwarmChecks(Checks):
 
     def doctor(self) -> Added[DoctorCheck]:
         """Return the checks that a swarm adds to doctor."""
-        from .doctor import networks, swarm
+        from .doctor import fence, networks, swarm
 
         return {
             FIRST: (
@@ -62,6 +62,7 @@ class SwarmChecks(Checks):
                 networks.check_ingress,
                 swarm.check_node_certificates,
                 swarm.check_network_gossip,
+                fence.check_fences,
                 networks.check_address_usage,
                 networks.check_addresses_assigned,
                 networks.check_attachments,

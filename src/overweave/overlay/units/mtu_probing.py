@@ -9,13 +9,35 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from overweave.core.command import Change
+from overweave.core.frozen import frozen
 from overweave.core.render import render_template
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.installed.mtu_probing import UNIT, UNIT_FILE
+from overweave.remote.facts.installed.mtu_probing import SYSCTL_PATH, UNIT, UNIT_FILE
 from overweave.remote.steps import Plan, RemoveUnit, Stage, TuneLink, make_plan
+from overweave.remote.steps.base import no_undo
+from overweave.remote.steps.files import FileStep
+from overweave.remote.steps.units import build_unit_install
 
-SYSCTL_PATH = "/proc/sys/net/ipv4/tcp_mtu_probing"
 MTU_PROBING_REASON = "large TCP segments between the hosts get lost without an ICMP error"
+
+
+@frozen
+class RestoreMtuProbing(FileStep):
+    """Enable the installed unit, and run it again."""
+
+    undo = no_undo("it restores what an earlier deployment has set")
+
+    def __str__(self) -> str:
+        return f"restart {UNIT}"
+
+    def change(self) -> Change:
+        return build_unit_install(UNIT, {}, start='start_unit restart "$unit" 60')
+
+
+def list_mtu_probing_repairs(facts: FleetFacts) -> list[RestoreMtuProbing]:
+    why = "net.ipv4.tcp_mtu_probing is 0 again"
+    return [RestoreMtuProbing(name, why) for name, host in facts.hosts.items() if host.mtu_probing_lost]
 
 
 def plan_mtu_probing_install(facts: FleetFacts) -> Plan:
@@ -33,7 +55,7 @@ def plan_mtu_probing_install(facts: FleetFacts) -> Plan:
         TuneLink(name, MTU_PROBING_REASON, UNIT, files, {}, "", "sysctl net.ipv4.tcp_mtu_probing=2")
         for name in names
     )
-    return make_plan(Stage("path MTU", tuple(steps)))
+    return make_plan(Stage("path MTU", (*steps, *list_mtu_probing_repairs(facts))))
 
 
 def plan_mtu_probing_removal(facts: FleetFacts, names: Iterable[str]) -> Plan:

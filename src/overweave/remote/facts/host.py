@@ -46,6 +46,7 @@ from .installed import (
 from .installed.address_unit import AddressUnit
 from .installed.boot_unit import BootUnit
 from .installed.declared_networks import DeclaredState
+from .installed.fence import Fence
 from .installed.monitor import MonitorFacts
 from .installed.openings import Openings
 from .installed.projects import ProjectFacts
@@ -77,7 +78,8 @@ QUESTIONS: dict[str, Question[Any]] = {
     "boot": boot_unit.question,
     "address_unit": address_unit.question,
     "mtu_probing": mtu_probing.question,
-    "fenced": fence.question,
+    "mtu_probing_lost": mtu_probing.lost_question,
+    "fence": fence.question,
     "notes": declared_networks.question,
     "node_certificate": certificate.question,
     "peers": peers.question,
@@ -105,7 +107,7 @@ class HostFacts(FactsWithParts):
     - ``moving``: whether the host is migrating from a cluster store to a swarm.
     - ``rejoining``: whether the host has begun to leave its swarm in order to rejoin with another address.
     - ``mtu_probing``: whether the systemd unit that turns on TCP MTU probing is installed.
-    - ``fenced``: the addresses of lost hosts whose gossip the host drops.
+    - ``mtu_probing_lost``: whether the kernel has it off in spite of that unit.
     - ``node_certificate``: the engine's swarm certificate; None without one.
     - ``policy_routes``: the routes to subnets outside the main routing table, such as those of VPNs.
     - ``package_manager``: the package manager's command, such as ``dnf``; "" if none is recognized.
@@ -135,7 +137,13 @@ class HostFacts(FactsWithParts):
     openings: Openings = field(default_factory=Openings)
     package_manager: str = ""
     projects: ProjectFacts = field(default_factory=ProjectFacts)
-    fenced: frozenset[str] = frozenset()
+    fence: Fence = field(default_factory=Fence)
+    mtu_probing_lost: bool = False
+
+    @property
+    def fenced(self) -> frozenset[str]:
+        """The addresses of lost hosts whose gossip the host drops, or should."""
+        return self.fence.listed | self.fence.dropped
 
     @cached_property
     def known(self) -> tuple[NeededSubnet, ...]:

@@ -18,6 +18,18 @@ CONNECTED_FILE = f"{STATE_FOLDER}/connected.json"
 UNITS_FOLDER = "/etc/systemd/system"
 SHIM_UNIT_PREFIX = "overweave-shim-"
 """The name of a shim's unit begins with this. The name of its network follows."""
+# A unit stays active when its interface goes, as it does with its parent.
+_SHIM_STATES_SCRIPT = r"""
+PATH=$PATH:/usr/sbin:/sbin
+for unit in "$1/$2"*.service; do
+  [ -f "$unit" ] || continue
+  device=$(sed -n 's/^ExecStart=.*ip link add \([^ ]*\) .*/\1/p' "$unit")
+  [ "$(ip route show dev "$device" 2> /dev/null)" ] || continue
+  printf '\0%s\n' "${unit##*/}"
+  systemctl show "${unit##*/}" -p "$3"
+done
+true
+"""
 
 
 @frozen
@@ -29,7 +41,7 @@ class DeclaredState:
     - ``connected``: the IDs of the containers that Overweave attached, by network and then by container name.
     - ``text``: the contents of the file that lists those containers.
     - ``shims``: the text of each shim's systemd unit, by network name.
-    - ``run``: the networks whose shim unit is active.
+    - ``run``: the networks whose shim unit is active, and whose shim has a route in the kernel.
     """
 
     connected: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
@@ -47,13 +59,7 @@ class DeclaredState:
         UNITS_FOLDER,
         SHIM_UNIT_PREFIX,
     ),
-    query_script(
-        'for unit in "$1/$2"*.service; do [ -f "$unit" ] || continue; '
-        'printf "\\0%s\\n" "${unit##*/}"; systemctl show "${unit##*/}" -p "$3"; done; true',
-        UNITS_FOLDER,
-        SHIM_UNIT_PREFIX,
-        STATE_PROPERTIES,
-    ),
+    query_script(_SHIM_STATES_SCRIPT, UNITS_FOLDER, SHIM_UNIT_PREFIX, STATE_PROPERTIES),
 )
 def question(recorded: CommandResult, units: CommandResult, states: CommandResult) -> DeclaredState:
     """Read which containers Overweave has attached to networks on a host, and the systemd units of the host's
