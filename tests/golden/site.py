@@ -63,7 +63,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed import address_unit, monitor
 from overweave.remote.facts.installed.address_unit import AddressUnit
-from overweave.remote.facts.installed.boot_unit import ADDRESS_NOTES, BootUnit
+from overweave.remote.facts.installed.boot_unit import ADDRESS_NOTES, KEPT_DOWN, BootUnit
 from overweave.remote.facts.installed.tunnel import (
     INTERFACE,
     RunningTunnel,
@@ -599,7 +599,7 @@ class Site:
                 assert step.previous == box.boot_files
                 box.boot_files, box.boot_enabled = dict(step.files), True
             case RemoveUnit():
-                assert set(step.files) - {ADDRESS_NOTES} == set(box.boot_files)
+                assert set(step.files) - {ADDRESS_NOTES, KEPT_DOWN, f"{KEPT_DOWN}.new"} == set(box.boot_files)
                 box.boot_files, box.boot_enabled = {}, False
             case RestartEngine():
                 self._restart(box)

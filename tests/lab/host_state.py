@@ -38,6 +38,7 @@ systemctl --quiet disable --now overweave-boot.service overweave-backup.timer 2>
 systemctl --quiet disable --now overweave-address.service overweave-consul.service 2>/dev/null
 systemctl --quiet disable --now overweave-tunnel.service overweave-monitor.service 2>/dev/null
 systemctl --quiet disable overweave-guard-first.service 2>/dev/null
+systemctl --quiet disable --now overweave-restart.service 2>/dev/null
 systemctl --quiet disable --now overweave-routed.service 2>/dev/null
 sh /var/lib/overweave/routed/start.sh down 2>/dev/null
 sh /etc/overweave/tunnel/guard.sh down 2>/dev/null
@@ -48,6 +49,7 @@ rm -f /etc/systemd/system/overweave-boot.service /etc/systemd/system/overweave-b
 rm -f /etc/systemd/system/overweave-address.service /etc/systemd/system/overweave-consul.service
 rm -f /etc/systemd/system/overweave-tunnel.service /etc/systemd/system/overweave-guard-first.service
 rm -f /etc/systemd/system/overweave-monitor.service /etc/systemd/system/overweave-routed.service
+rm -f /etc/systemd/system/overweave-restart.service
 systemctl daemon-reload
 systemctl reset-failed docker docker.socket
 systemctl stop docker.socket docker

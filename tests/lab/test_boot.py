@@ -118,7 +118,7 @@ def test_boot_unit_writes_missing_fdb_entry(populated):
 def provoke_failed_restart(bed, name):
     """Make Docker's only attempt to restart a container on host2 fail, as at boot; then start the boot
     unit."""
-    die = f"systemctl stop {UNIT}; kill -9 $(docker inspect --format '{{{{.State.Pid}}}}' {name})"
+    die = f"systemctl stop {UNIT} overweave-restart; kill -9 $(docker inspect -f '{{{{.State.Pid}}}}' {name})"
     # An engine whose store was away a moment ago may hold a container for a minute (seen once in five runs).
     done = bed.lab.host("host2").run(("sh", "-ec", die), timeout=150)
     assert done.ok, done.output

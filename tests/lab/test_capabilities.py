@@ -247,7 +247,7 @@ def test_replace_address_waits_for_containers_that_could_not_start_without_the_s
         bed.deploy("--compose", str(bed.folder / "compose.yaml")).ok()
         run_idle_container(bed, "host2", "api", "--restart always --network shop_default")
         bed.do("host1", f"iptables -I INPUT -s {bed.hosts[1].address} -j REJECT")
-        bed.do("host2", "systemctl restart docker; systemctl stop overweave-boot")
+        bed.do("host2", "systemctl restart docker; systemctl stop overweave-boot overweave-restart")
         assert bed.do("host2", "docker ps -q") == ""
         ((_, proven),) = change_address(bed)
         assert proven == {*NETWORKS} - {KINDS["external"]}

@@ -20,7 +20,7 @@ space=/run/docker/netns/1-$(docker network inspect -f '{{{{.Id}}}}' overweave | 
 nsenter --net=$space bridge fdb replace {mac} dev vxlan0 dst {vtep} self permanent
 """
 PIN_ADDRESS = """\
-systemctl stop overweave-boot
+systemctl stop overweave-boot overweave-restart
 network=$(docker network inspect -f '{{{{.Id}}}}' overweave)
 for name in {names}; do
   docker update --restart no $name

@@ -33,6 +33,7 @@ def read_address(bed, host, container):
 def time_out_attachments(bed):
     """Create the network `side`, and let five containers on host2 time out on it while it is full.
     Afterwards, only its last address is free."""
+    bed.do("host2", "systemctl stop overweave-restart || :")
     bed.do("host1", "docker network create -d overlay --attachable --subnet 10.77.0.0/29 side")
     # Each host also takes an address for its load balancer.
     run_idle_container(bed, "host1", "first", "--network side")

@@ -133,7 +133,7 @@ def _is_allowed_on_other_host(step: Step) -> bool:
     """Return whether a step may run on a host outside the set that the deployment is limited to."""
     match step:
         case InstallUnit():
-            return step.unit in (boot_unit.UNIT, address_unit.UNIT)
+            return step.unit in (boot_unit.UNIT, boot_unit.RESTART_UNIT, address_unit.UNIT)
         case InstallTunnel():
             return bool(step.previous)
         case SwarmChange() if step.adds_manager:

@@ -1,4 +1,4 @@
-"""Frees containers of fixed addresses that keep them from starting. The boot units run it.
+"""Frees containers of fixed addresses that keep them from starting.
 
 A container asks for an address for one of three reasons:
 
@@ -8,9 +8,6 @@ A container asks for an address for one of three reasons:
   address in the container, as if --ip had asked for it (measured with 28). Docker's API does not tell this
   from the others, and its own file does so only until that failure. So ``note`` reads the files before a
   swarm's engine starts, and ``release`` compares one with the notes before its container is started again.
-
-Arguments: the action, the file of the notes, Docker's data directory, and for ``release`` a container's ID
-and a file for its `Attempts`. It imports no other module, whose changes would rewrite the unit on all hosts.
 """
 
 from __future__ import annotations
@@ -33,6 +30,8 @@ BOOK_FOLDER = "/srv/overweave/.state"
 SWARM_ID_LENGTH = 25
 TIMEOUT = "context deadline exceeded"
 ADDRESS_ERROR = re.compile(f"{TIMEOUT}|(?<!bind: )address already in use", re.IGNORECASE)
+NO_MANAGER = "Could not attach to network"
+"""With `TIMEOUT`, the error of a node that reaches no manager."""
 PATIENCE = 3
 """How often a start may fail to get our pin. In a swarm, each try takes 20 s, and an engine that joins the
 gossip may hang for a minute. The boot unit makes five tries."""
@@ -149,20 +148,31 @@ def is_anchor_running() -> bool:
 
 
 class Attempts:
-    """What this run of the boot unit has tried with a container that has our pins.
+    """What has been tried with a container since Docker gave it up.
 
-    - ``count``: its failed starts, without the timeouts of a swarm that was not ready.
+    - ``count``: the starts that did not get our pins, without the timeouts of a swarm that was not ready.
     - ``freed``: the networks on which it has lost its pin. Docker may pin it there by accident, too.
+    - ``informed_at``: the monotonic time from which a host that was cut off trusts its list of the others.
+    - ``outdated_serial``: that of a placement which a successor has proven outdated. The successor may be
+      restarting at the next look.
     """
 
     def __init__(self, path: str) -> None:
         self._path, saved = path, read_json(path)
         self.count: int = saved.get("count", 0)
         self.freed: list[str] = saved.get("freed", [])
+        self.informed_at: float = saved.get("informed_at", 0)
+        self.outdated_serial: int | None = saved.get("outdated_serial")
 
     def save(self) -> None:
-        with open(self._path, "w", encoding="utf-8") as file:
-            json.dump({"count": self.count, "freed": self.freed}, file)
+        # A full disk must not change the exit status.
+        with contextlib.suppress(OSError), open(self._path, "w", encoding="utf-8") as file:
+            json.dump(vars(self), file)
+
+
+def may_be_refusal(error: str) -> bool:
+    """Return whether a start may have failed because of its address."""
+    return bool(ADDRESS_ERROR.search(error) and not (NO_MANAGER in error and TIMEOUT in error))
 
 
 def explain_refusal(container: Any, network: str, address: str, attempts: Attempts) -> str:
@@ -172,7 +182,7 @@ def explain_refusal(container: Any, network: str, address: str, attempts: Attemp
     """
     if occupant := find_occupant(network, address, container["Name"].lstrip("/")):
         return f"{occupant} has it"
-    is_refused = attempts.count >= PATIENCE and ADDRESS_ERROR.search(container["State"]["Error"])
+    is_refused = attempts.count >= PATIENCE and may_be_refusal(container["State"]["Error"])
     return f"{attempts.count} starts did not get it" if is_refused else ""
 
 
@@ -190,16 +200,15 @@ def release_our_pins(container: Any, pins: dict[str, str], attempts: Attempts) -
         elif forget_address(container["ID"], network, list_endpoints(container)[network]):
             attempts.freed.append(network)
             print(f"{name} takes another address than {address} on {network}: {why}")
-    attempts.count += TIMEOUT not in container["State"]["Error"] or is_anchor_running()
-    attempts.save()
+    error = container["State"]["Error"]
+    attempts.count += may_be_refusal(error) and (TIMEOUT not in error or is_anchor_running())
     return 0
 
 
-def release_addresses(path: str, root: str, container_id: str, attempts: Attempts) -> int:
+def release_addresses(path: str, container: Any, attempts: Attempts) -> int:
     """Free a container whose last start has failed of the addresses that may be the cause. Return the exit
     status."""
-    container = read_json(f"{root}/containers/{container_id}/config.v2.json")
-    name, pins = container.get("Name", "").lstrip("/"), {}
+    container_id, name, pins = container.get("ID", ""), container.get("Name", "").lstrip("/"), {}
     # In a swarm, no anchor has a fixed address.
     free = [*read_json(path).get(container_id, ()), *attempts.freed, get_labels(container).get(ANCHOR_LABEL)]
     for network, endpoint in list_endpoints(container).items():
@@ -211,14 +220,7 @@ def release_addresses(path: str, root: str, container_id: str, attempts: Attempt
             # Only a swarm pins by accident, and a connection by hand leaves no ID.
             continue
         elif network not in free:
-            print(f"{name} asks for {address} on {network}, as it did before this boot")
+            print(f"{name} asks for {address} on {network}, as it did before")
         elif forget_address(container_id, network, endpoint):
             print(f"{name} no longer asks for {address} on {network}: a failed start had pinned it")
     return release_our_pins(container, pins, attempts) if pins else 0
-
-
-def main(action: str, path: str, root: str, container_id: str = "", attempts_file: str = "") -> int:
-    if action == "note":
-        write_notes(path, root)
-        return 0
-    return release_addresses(path, root, container_id, Attempts(attempts_file))

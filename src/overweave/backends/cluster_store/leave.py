@@ -319,7 +319,7 @@ def plan_boot_peer_update(live: Live) -> Stage:
     steps = (
         step
         for name, host in live.facts.hosts.items()
-        if host.boot.files and name in live.chosen
+        if host.boot.serves_overlay and name in live.chosen
         for step in boot_unit.plan_boot_unit_install(name, host.boot, live.chosen[name], dict(live.chosen))
     )
     return Stage("boot units", tuple(steps))

@@ -19,6 +19,7 @@ from overweave.core.wording import format_count
 from overweave.overlay.engines.images import provide_images
 from overweave.overlay.planning import anchor, planner
 from overweave.overlay.planning.network import remove_left_over_probes
+from overweave.overlay.units.boot_unit import plan_restart_unit_install
 from overweave.remote.agent import FIND_PYTHON, NO_PYTHON, bundle_program
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
@@ -246,6 +247,7 @@ def _plan_host_steps(plan: RoutedPlanner, name: str) -> Iterator[Step]:
     fleet, host = plan.fleet, plan.facts.hosts[name]
     yield from (*remove_left_over_probes(host), *planner.record_first_state(host))
     yield from (*_install_nft(fleet, host), *provide_images(fleet, host), *_install_agent(plan, name))
+    yield from plan_restart_unit_install(name, host.boot)
     if not host.network(fleet.network.name) or any(step.host == name for step in plan.removals):
         spec = network.build_network_spec(
             fleet, plan.build_host_config(name), plan.facts.engines[name], plan.mtu_and_overhead[1]

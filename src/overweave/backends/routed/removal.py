@@ -23,6 +23,7 @@ from overweave.overlay.planning.planner import start_engines
 from overweave.overlay.proof.proof_record import PROOF_RECORDS
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import choose_underlay_addresses
+from overweave.overlay.units.boot_unit import plan_restart_unit_removal
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
@@ -243,6 +244,8 @@ def _list_further_networks(host: HostFacts) -> list[str]:
 def _plan_host_teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step]:
     fleet, host = facts.fleet, facts.hosts[name]
     agent = host.part(RoutedFacts)
+    if agent.belongs_to_network(fleet.network.name) or not agent.there:
+        yield from plan_restart_unit_removal(name, host.boot, why)
     if agent.bgp and (agent.belongs_to_network(fleet.network.name) or not agent.there):
         from .bgp import plan_bgp_removal
 
@@ -265,5 +268,5 @@ def _plan_host_teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step
         yield RemoveFile(name, why, f"{PROOF_RECORDS}/{fleet.network.name}", with_folder=True)
         yield RemoveRouted(name, why)
     # Another overlay of ours still needs the image and the record.
-    if not host.boot.files:
+    if not host.boot.serves_overlay:
         yield from forget_deployment(fleet, host)

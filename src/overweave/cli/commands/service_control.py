@@ -99,7 +99,7 @@ def stop(
     Example: overweave stop worker
     """
     selection = Selection(compose, project, env_file)
-    _control_services(c, options, selection, service or [], lambda _, *rest: plan_stop(*rest), "stopped")
+    _control_services(c, options, selection, service or [], plan_stop, "stopped")
 
 
 @cluster_task(section=Section.CHANGE, iterable=LISTS, help=WAITING_HELP)

@@ -9,7 +9,7 @@ from overweave.overlay.engines import dead_engine, restarts
 from overweave.overlay.interface.lookup import backend_of, list_needs
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.docker.engine import Engine
-from overweave.remote.facts.installed.boot_unit import UNIT
+from overweave.remote.facts.installed.boot_unit import RESTART_UNIT, UNIT
 from overweave.remote.facts.live import Live
 from overweave.remote.journal import CRASHED, find_logged_causes
 from overweave.remote.steps import Step
@@ -78,8 +78,13 @@ def check_stuck_threads(live: Live, places: Places) -> Iterator[Fault]:
 
 def check_boot_units(live: Live, places: Places) -> Iterator[Fault]:
     """Report hosts on which overweave-boot.service, which restarts containers after a reboot, has failed or
-    is disabled. Without it, an engine may come back isolated, or without its containers."""
+    is disabled. Without it, an engine may come back isolated, or without its containers. Also report a
+    stopped overweave-restart.service."""
     for host, host_facts in live.facts.hosts.items():
+        if host_facts.running and host_facts.boot.is_restart_stopped:
+            message, fix = f"{RESTART_UNIT} does not run", f"`systemctl start {RESTART_UNIT}`"
+            matters = "a container stays down after one failed restart"
+            yield Fault(warning("boot.unit", message, matters=matters, fix=fix, host=host))
         if host not in live.participating or host not in list_needs(live.facts).needs_boot_unit:
             continue
         if host_facts.boot.failed:

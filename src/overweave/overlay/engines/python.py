@@ -47,7 +47,9 @@ def list_vacated_hosts(facts: FleetFacts, names: Collection[str], removal: Plan)
     """List the named hosts on which no Overweave service remains after the ``removal`` plan: neither
     overweave-boot.service nor a routed network's."""
     leaving = {s.host for s in removal.steps if isinstance(s, RemoveUnit) and s.unit == boot_unit.UNIT}
-    without_boot_unit = [name for name in names if name in leaving or not facts.hosts[name].boot.files]
+    without_boot_unit = [
+        name for name in names if name in leaving or not facts.hosts[name].boot.serves_overlay
+    ]
     for path in load_data_paths():
         uninstalled = path.list_uninstalled_hosts(removal)
         without_boot_unit = [

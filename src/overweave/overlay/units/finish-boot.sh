@@ -2,13 +2,20 @@
 # and never again; and it joins the gossip through one neighbour, once. Started with every start of the engine.
 # Arguments: this engine's gossip address, and those of all others; of a swarm, which sees to its gossip itself, its
 # own address alone. What it does, and why, is its output. The lines above find $python, and
-# define has_unassigned_address. With the arguments `prepare ROOT`, it runs before a swarm's engine.
+# define has_unassigned_address. Docker also gives a container up whenever a later restart fails. Other arguments:
+#   prepare ROOT      runs before a swarm's engine
+#   watch             starts such containers for as long as the engine runs
+#   now               tries them at once, also during a change, and says why one stays down
+#   list              prints their IDs, and those of the containers that Docker is still restarting
+#   keep-down ID...   leaves these alone until somebody has started them
 python=${python-}
 folder=$(dirname "$0")
 export LC_ALL=C DOCKER_HOST=unix:///var/run/docker.sock
 unset DOCKER_CONTEXT
 notes=$folder/free-addresses.json
-addresses() { # ACTION ROOT [ID]: fails with 3 if it has removed that container
+kept_down=$folder/kept-down boot_unit=/etc/systemd/system/overweave-boot.service
+case $1 in watch | now | list | keep-down) booting= ;; *) booting=1 ;; esac
+before_start() { # ACTION ROOT [ID]: fails with 3 if it has removed that container, 4 if it must wait, 5 for an old copy
   [ ! "$python" ] || [ ! -e "$folder/pinned-addresses.py" ] ||
     "$python" -I -S "$folder/pinned-addresses.py" "$1" "$notes" "$2" ${3:+"$3" "$tried/$3.attempts"}
 }
@@ -22,21 +29,22 @@ gossip_refusals() { # -I to drop them, -D to end that
 if [ "$1" = prepare ]; then
   gossip_refusals -D
   [ ! -d "$2/swarm/raft" ] || gossip_refusals -I
-  addresses note "$2"
+  before_start note "$2"
   exit
 fi
 
-seconds=${OVERWEAVE_SECONDS:-600} tries=5 starts=3
+seconds=${OVERWEAVE_SECONDS:-600} tries=5 starts=3 shortest_pause=5 longest_pause=30
+lock=${OVERWEAVE_LOCK:-/run/overweave/lock}
 once=${OVERWEAVE_ONCE:-/run/overweave-restarted-docker} spaces=${OVERWEAVE_SPACES:-/var/run/docker/netns}
 no_store=${OVERWEAVE_NO_STORE:-/run/systemd/system/docker.service.d/zzz-overweave-no-store.conf}
 tried=$(mktemp -d) || exit
 aside= aside_prefix=overweave-aside-
 trap '[ ! "$aside" ] || docker rename "$aside" "${aside#$aside_prefix}"; rm -rf "$tried"
-  [ ! -e /etc/systemd/system/overweave-prepare.service ] || gossip_refusals -D' EXIT
+  [ ! "$booting" ] || [ ! -e /etc/systemd/system/overweave-prepare.service ] || gossip_refusals -D' EXIT
 trap 'exit 143' TERM INT
 
 uptime() { cut -d. -f1 /proc/uptime; }
-end=$(($(uptime) + seconds)) own=$1
+end=$(($(uptime) + seconds)) own=$1 task=$1
 
 engine() { # prints every overlay of the store, or of the swarm, that is there
   listed=$(timeout 20 docker network ls --no-trunc --filter driver=overlay \
@@ -61,9 +69,58 @@ format="$format {{if .State.Error}}error{{else}}{{.Created}}{{end}} {{.Name}}"
 attached='{{range $name, $its := .NetworkSettings.Networks}} {{$name}}={{$its.NetworkID}}{{end}}'
 format="$format$attached{{end}}"
 given_up() {
-  timeout 60 docker ps -aq --no-trunc --filter status=exited --filter status=created |
-    xargs -r timeout 60 docker inspect --format "$format" |
-    grep '^[0-9a-f]'
+  if [ "$booting" ]; then
+    timeout 60 docker ps -aq --no-trunc --filter status=exited --filter status=created
+  else
+    list_failed
+  fi | xargs -r timeout 60 docker inspect --format "$format" | grep '^[0-9a-f]' > "$tried/unsorted"
+  # Anchors first: a swarm's node learns through them what runs elsewhere.
+  grep ' /overweave-anchor-' "$tried/unsorted"
+  grep -v ' /overweave-anchor-' "$tried/unsorted"
+}
+
+list_by_state() { # PATTERN: prints the IDs of the containers whose state matches. It does not wake the engine.
+  grep -ls "\"State\":{[^{}]*$1" "$root"/containers/*/config.v2.json | while read -r file; do
+    file=${file%/*}
+    echo "${file##*/}"
+  done
+}
+
+list_failed() { # prints the IDs of the containers whose last start has failed, and that are meant to run
+  for failed_id in $(list_by_state '"Running":false[^{}]*"Error":"[^"]'); do
+    has_no_restarts "$failed_id" || by_hand "$failed_id" || echo "$failed_id"
+  done
+}
+
+has_no_restarts() { # ID: whether its policy has none, or none left
+  settings=$root/containers/$1/hostconfig.json
+  grep -Eqs '"RestartPolicy":\{"Name":"(no)?"' "$settings" && return
+  limit=$(sed -n 's/.*"Name":"on-failure","MaximumRetryCount":\([1-9][0-9]*\).*/\1/p' "$settings" 2> /dev/null)
+  [ "$limit" ] &&
+    [ "$(sed -n 's/.*"RestartCount":\([0-9]*\).*/\1/p' "$root/containers/$1/config.v2.json")" -ge "$limit" ]
+}
+
+last_start() { # ID: prints it with the time of its last start
+  echo "$1 $(grep -os '"StartedAt":"[^"]*"' "$root/containers/$1/config.v2.json" | head -n 1)"
+}
+
+# Docker ignores a stop of a container that does not run, and keeps no trace of it.
+keep_down() { # ID...
+  {
+    [ ! -e "$kept_down" ] || while read -r id started; do
+      [ "$(last_start "$id")" != "$id $started" ] || echo "$id $started"
+    done < "$kept_down"
+    for id; do last_start "$id"; done
+  } > "$kept_down.new" && mv "$kept_down.new" "$kept_down"
+}
+
+is_engine_active() { systemctl --quiet is-active docker.service; } # Else a request would make systemd start it.
+is_changing() { [ -e "$lock" ] && ! flock -s -n "$lock" true; }    # whether a run of Overweave changes this host
+
+say_once() { # ID TEXT: prints it, unless it was the last one about that container
+  [ "$2" = "$(cat "$tried/$1.said" 2> /dev/null)" ] && return
+  printf '%s\n' "$2" > "$tried/$1.said"
+  printf '%s\n' "$2"
 }
 
 moment() { # PROPERTY of the engine's unit: prints it in seconds since 1970
@@ -73,6 +130,8 @@ moment() { # PROPERTY of the engine's unit: prints it in seconds since 1970
 
 by_hand() { # ID: whether somebody has stopped it, or never started it. Only Docker's own file shows that.
   config=$root/containers/$1/config.v2.json
+  [ -e "$kept_down" ] && grep -qxF "$(last_start "$1")" "$kept_down" && return
+  [ ! -e "$tried/$1.stopped" ] || return
   grep -q '"HasBeenStartedBefore":true' "$config" || return 0
   grep -q '"HasBeenManuallyStopped":true' "$config" || return 1
   # An engine that finds its containers alive, as one whose last process was killed, stops them before it
@@ -94,7 +153,7 @@ restart_engine() {
 # and lets no container on that overlay. With the store it forgets only one such endpoint per start; without, all of
 # them (libnetwork, restoreEndpoints). The next run of this script gives it the store back.
 forget_endpoints() {
-  [ ! -e "$once" ] || return
+  [ "$booting" ] && [ ! -e "$once" ] || return
   : > "$once"
   did=1
   echo "the engine is stuck with endpoints from before a power loss: restarting it without its store"
@@ -129,14 +188,38 @@ renew_address() { # ID NAME: restarts it if the swarm has not assigned its addre
   false
 }
 
-start() { # ID NAME
+is_due() { # ID: whether to try it now
+  case $task in
+  now) ;;
+  watch) is_engine_active && ! is_changing ;;
+  *)
+    # A change that has restarted the engine may be waiting for the first tries.
+    [ "${count:-0}" -lt "$tries" ] ||
+      { [ "$why" ] && [ "$(uptime)" -ge "$(cat "$tried/$1.next")" ] && ! is_changing; }
+    ;;
+  esac
+}
+
+start() { # ID NAME: fails with 5 for an old copy
   count=$(cat "$tried/$1" 2> /dev/null)
   why=$(docker inspect --format '{{.State.Error}}' "$1" 2> /dev/null)
   case $why in *'failed get network namespace'*) forget_endpoints && return ;; esac
-  [ "${count:-0}" -lt "$tries" ] || return
+  is_due "$1" || return 1
+  before_start release "$root" "$1"
+  case $? in
+  3) did=1 && return ;;
+  4)
+    say_once "$1" "$2 waits until this host hears the others: they may have taken its service over"
+    pause=$shortest_pause
+    return 4
+    ;;
+  5)
+    say_once "$1" "$2 stays down: its service has been placed anew; \`overweave up\` brings this host in line"
+    return 5
+    ;;
+  esac
   echo $((${count:-0} + 1)) > "$tried/$1"
-  addresses release "$root" "$1"
-  [ $? != 3 ] || { did=1 && return; }
+  echo $(($(uptime) + longest_pause)) > "$tried/$1.next"
   said=$(timeout 90 docker start "$1" 2>&1 > /dev/null) || case $said in
   *"endpoint with name $2 already exists in network "*)
     on=${said#*" already exists in network "}
@@ -150,6 +233,7 @@ start() { # ID NAME
   *) false ;;
   esac && renew_address "$1" "$2" && {
     did=1
+    rm -f "$tried/$1.attempts" "$tried/$1.said"
     if [ "$why" ]; then
       echo "started $2: Docker had given it up: $why"
     else
@@ -157,7 +241,7 @@ start() { # ID NAME
     fi
     return
   }
-  echo "$2 does not start: $said"
+  if [ "$booting" ]; then echo "$2 does not start: $said"; else say_once "$1" "$2 does not start: $said"; fi
 }
 
 # Docker starts a sidecar (`--network container:`) before its swarm is up, and so before the container that it joins.
@@ -168,13 +252,21 @@ shared_networks() { # ID: prints the networks of the container whose namespace i
   esac
 }
 
+is_of_project() { # ID: whether `up` has deployed its project here
+  project=$(sed -n 's/.*"com.docker.compose.project":"\([^"]*\)".*/\1/p' "$root/containers/$1/config.v2.json")
+  [ "$project" ] && [ -e "/srv/overweave/.state/$project.json" ]
+}
+
 containers() { # OVERLAYS
   given_up > "$tried/list"
+  [ -s "$tried/list" ] || return 0
+  routed=$(timeout 20 docker network ls --no-trunc --filter label=io.overweave.routed \
+    --format '{{.ID}} {{.Name}} {{.Driver}}' | sed -n 's/ bridge$//p')
   began=$(moment ExecMainStartTimestamp)
   while read -r id made name networks; do
     # Of one that was made since, and has no error, somebody who is just at it decides.
     made=$(date -d "$made" +%s 2> /dev/null) && [ "${began:-$made}" -le "$made" ] && continue
-    [ ! -e "$tried/$id.stopped" ] && by_hand "$id" && continue
+    { has_no_restarts "$id" || by_hand "$id"; } && continue
     name=${name#/} absent=
     case $name in
     # The power went in the middle of that.
@@ -183,7 +275,7 @@ containers() { # OVERLAYS
     ours=
     [ "$networks" ] || networks=$(shared_networks "$id")
     for network in $networks; do
-      case " $(echo $1) " in
+      case " $(echo $1 $routed) " in
       *" ${network#*=} "* | *" ${network%%=*} "*) ours=1 ;;
       # `network inspect` would also take a network whose ID begins with the name.
       *) timeout 20 docker network ls --format '{{.Name}} {{.ID}}' --no-trunc | tr ' ' '\n' |
@@ -194,9 +286,13 @@ containers() { # OVERLAYS
     done
     if [ "$absent" ]; then
       missing="$missing; $name waits for its network ${absent%%=*}"
-    elif [ "$ours" ]; then
+    elif [ "$ours" ] || is_of_project "$id"; then
+      start "$id" "$name" < /dev/null
+      case $? in
       # One that starts and ends, over and over, is Docker's own business.
-      start "$id" "$name" < /dev/null || [ "$why" ] || continue
+      1) [ "$why" ] || continue ;;
+      5) continue ;;
+      esac
       missing="$missing; $name is not running"
     fi
   done < "$tried/list"
@@ -298,6 +394,62 @@ redirect_fdb() { # OVERLAYS
   done
 }
 
+find_root() { is_engine_active && root=$(timeout 60 docker info --format '{{.DockerRootDir}}') && [ "$root" ]; }
+
+retry_containers() { # tries each once
+  overlays= swarm= missing= did=
+  # Without the boot unit, this host has only a routed network, and no overlay is ours.
+  if [ -e "$boot_unit" ]; then
+    own=$(awk '/^ExecStart=/ { print $3 }' "$boot_unit")
+    overlays=$(engine 2> /dev/null) || return
+    swarm=$(timeout 60 docker info --format '{{.Swarm.LocalNodeState}}' | grep -x active)
+  fi
+  if [ "$swarm" ]; then
+    # These tries may pin addresses, too. A boot that gave up has left its notes.
+    notes=$tried/notes
+    [ -e "$notes" ] || cp "$folder/free-addresses.json" "$notes" 2> /dev/null
+    before_start note "$root"
+  fi
+  containers "$overlays"
+  # What the boot unit has waited for in vain is back, so it can do the rest of its work.
+  if [ "$did" ] && systemctl --quiet is-failed "${boot_unit##*/}"; then
+    systemctl --no-block start "${boot_unit##*/}"
+  fi
+}
+
+watch_containers() {
+  root= known= next=0
+  while sleep "$shortest_pause"; do
+    [ "$root" ] || find_root || continue
+    failed=$(list_failed)
+    if [ "$failed" != "$known" ]; then
+      known=$failed pause=$shortest_pause next=0
+      [ "$failed" ] || rm -f "$tried"/*
+    fi
+    [ "$failed" ] && [ "$(uptime)" -ge "$next" ] && is_engine_active && ! is_changing || continue
+    # The boot unit does the same while it runs.
+    systemctl --quiet is-active "${boot_unit##*/}" && continue
+    retry_containers
+    next=$(($(uptime) + pause)) pause=$((pause * 2 < longest_pause ? pause * 2 : longest_pause))
+  done
+}
+
+if [ ! "$booting" ]; then
+  [ "$task" = watch ] || find_root || { echo "the engine does not answer" >&2 && exit 1; }
+  shift
+  case $task in
+  watch) watch_containers ;;
+  now)
+    retry_containers
+    # One may have needed another.
+    [ ! "$did" ] || retry_containers
+    true
+    ;;
+  list) list_failed && list_by_state '"Restarting":true' ;;
+  keep-down) keep_down "$@" ;;
+  esac
+  exit
+fi
 if [ -e "$no_store" ]; then
   echo "restarting the engine with its store"
   rm "$no_store"

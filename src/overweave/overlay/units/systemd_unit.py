@@ -14,12 +14,14 @@ class InstalledUnit:
 
     - ``folder``: the directory that is reserved for the unit's files.
     - ``files``: the text of each of the unit's existing files, by path.
+    - ``daemon``: as in `InstallUnit`.
     """
 
     unit: str
     folder: str
     files: Mapping[str, str]
     enabled: bool
+    daemon: str = ""
 
 
 def plan_unit_install(host: str, installed: InstalledUnit, wanted: Mapping[str, str], why: str) -> list[Step]:
@@ -28,7 +30,11 @@ def plan_unit_install(host: str, installed: InstalledUnit, wanted: Mapping[str, 
         return []
     if installed.files:
         why = "it differs from what is wanted" if installed.files != wanted else "it is disabled"
-    return [InstallUnit(host, why, installed.unit, wanted, installed.files, installed.folder)]
+    return [
+        InstallUnit(
+            host, why, installed.unit, wanted, installed.files, installed.folder, daemon=installed.daemon
+        )
+    ]
 
 
 def plan_unit_removal(host: str, installed: InstalledUnit, why: str) -> list[Step]:

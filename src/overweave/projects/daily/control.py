@@ -6,15 +6,17 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from shlex import quote
 
 from overweave.agent.project.control import start_containers
-from overweave.core.errors import Refused, raise_refusals
+from overweave.core.command import change, query_file
+from overweave.core.errors import CommandFailed, Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.overlay.session import Session
 from overweave.projects.addresses.decisions import AddressScope
 from overweave.projects.addresses.publish import publish_addresses
 from overweave.projects.releases.history import find_history
 from overweave.projects.steps.services import ServiceStep, StopServices
-from overweave.projects.survey.facts import States, find_placement
+from overweave.projects.survey.facts import HostState, States, find_placement
 from overweave.projects.survey.remote import RemoteProject
+from overweave.remote.facts.installed.boot_unit import RESTART_FILE, SCRIPT
 from overweave.remote.steps import Stage
 from overweave.remote.steps.context import StepContext
 
@@ -40,6 +42,19 @@ class StartContainers(ServiceStep):
         publish_addresses(context, self.project, AddressScope())
 
 
+@frozen
+class KeepDown(ServiceStep):
+    """Tell overweave-restart.service of a stop, which Docker ignores if the container does not run."""
+
+    ids: Sequence[str]
+
+    def __str__(self) -> str:
+        return f"keep {', '.join(self.services)} down"
+
+    def run(self, context: StepContext) -> None:
+        context.do(self.host, change("sh", SCRIPT, "keep-down", *self.ids))
+
+
 def _list_in_order(states: States, named: Collection[str]) -> list[str]:
     """Return the named services of a project, or all, in the order of their start."""
     found = sorted({container.service for state in states.values() for container in state.containers})
@@ -50,13 +65,29 @@ def _list_in_order(states: States, named: Collection[str]) -> list[str]:
     ]
 
 
-def plan_stop(project: str, states: States, named: Collection[str]) -> Iterator[Stage]:
+def _list_retried(session: Session, host: str, state: HostState) -> list[str]:
+    """Return the IDs of the containers that overweave-restart.service may start on a host."""
+    if all(container.state == "running" for container in state.containers):
+        return []
+    (answer,) = session.hosts[host].ask(query_file('sh "$2" list', RESTART_FILE, SCRIPT))
+    if not answer.ok:
+        raise CommandFailed(f"sh {SCRIPT} list", answer.status, answer.output, host=host)
+    return answer.stdout.split()
+
+
+def plan_stop(session: Session, project: str, states: States, named: Collection[str]) -> Iterator[Stage]:
+    """Yield the stages that stop services, in the reverse order of their start."""
+    retried = session.each(states, lambda host: _list_retried(session, host, states[host])).all()
+    remote = RemoteProject(project)
     for name in reversed(_list_in_order(states, named)):
-        steps = (
-            StopServices(host, WHY, RemoteProject(project), [name], state.list_running([name]))
-            for host, state in states.items()
-            if any(c.state not in ("exited", "created") for c in state.list_containers(name))
-        )
+        steps: list[ServiceStep] = []
+        for host, state in states.items():
+            containers = state.list_containers(name)
+            if ids := [c.id for c in containers if c.id in retried[host]]:
+                steps.append(KeepDown(host, "it would be started again", remote, [name], (), ids))
+            # A try may be under way.
+            if ids or any(c.state not in ("exited", "created") for c in containers):
+                steps.append(StopServices(host, WHY, remote, [name], state.list_running([name])))
         yield Stage(name, tuple(steps))
 
 

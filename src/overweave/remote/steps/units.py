@@ -125,12 +125,14 @@ class InstallUnit(FileStep):
       no longer wanted are removed.
     - ``folder``: a folder that holds only this unit's files, and is removed if a new unit is rolled back; ""
       for none.
+    - ``daemon``: a unit among the files that runs all the time, and is restarted with them; "" for none.
     """
 
     unit: str
     files: Mapping[str, str] = field(repr=False)
     previous: Mapping[str, str] = field(repr=False)
     folder: str = ""
+    daemon: str = field(default="", kw_only=True)
     affects = ("boot", "address_unit", "mtu_probing", "notes", "drop_in_folder", "parts")
 
     def __str__(self) -> str:
@@ -143,6 +145,8 @@ class InstallUnit(FileStep):
             # If the unit is running its former script, that would miss them.
             start += _render_disabling(obsolete)
             start += f'rm -f {shlex.join(obsolete)}\nsystemctl --no-block try-restart "$unit"\n'
+        if self.daemon:
+            start += f"systemctl --no-block restart {self.daemon}\n"
         return build_unit_install(self.unit, self.files, start=start)
 
     def undo(self) -> UndoRecord:
@@ -151,7 +155,12 @@ class InstallUnit(FileStep):
         if self.previous:
             new_files = sorted(self.files.keys() - self.previous.keys())
             remove = f"{_render_disabling(new_files)}rm -f {shlex.join(new_files)}\n" if new_files else ""
-            return UndoRecord("file", render_rewrite_files(self.previous) + remove + "true\n")
+            script = render_rewrite_files(self.previous) + remove
+            if self.daemon in map(basename, new_files):
+                script = f"timeout 20 systemctl --quiet stop {self.daemon} 2> /dev/null || true\n{script}"
+            elif self.daemon:
+                script += f"systemctl --no-block try-restart {self.daemon}\n"
+            return UndoRecord("file", script + "true\n")
         files = shlex.join(add_temporary_paths(self.files))
         unit_names = [basename(path) for path in self.files if path.startswith("/etc/systemd/system/")]
         units = shlex.join(dict.fromkeys([self.unit, *unit_names]))

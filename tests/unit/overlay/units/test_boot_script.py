@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import subprocess
@@ -23,6 +24,7 @@ case "$*" in
 "network disconnect -f "*) echo "$*" >> log; rm -f containers/*/fails ;;
 "rename "*) echo "$*" >> log ;;
 "network inspect --format {{.Driver}} "*) echo overlay ;;
+"info --format {{.DockerRootDir}}") pwd ;;
 "info "*) echo "$(cat swarm 2> /dev/null || echo inactive) $(pwd)" ;;
 "ps "*) ls containers ;;
 "start "*)
@@ -49,6 +51,8 @@ SYSTEMCTL_STUB = """\
 at() { if [ "$TZ" = UTC ]; then echo "Sun 2026-11-22 09:$1 UTC"; else echo "Sun 2026-11-22 17:$1 CST"; fi; }
 case "$*" in
 "--quiet is-failed docker.service") [ -e "$ENGINE/failed" ] ;;
+"--quiet is-active docker.service") [ ! -e "$ENGINE/stopped" ] ;;
+"--quiet is-"*" overweave-boot.service") false ;;
 "--no-block restart docker.service") echo "restart" >> "$ENGINE/log" ;;
 *"start docker.service") touch "$ENGINE/up"; rm "$ENGINE/failed" ;;
 "cat docker.service") cat "$ENGINE/unit" ;;
@@ -134,9 +138,9 @@ class BootingHost:
         (container_dir / "config.v2.json").write_text(json.dumps(known, separators=(",", ":")))
         return container_dir
 
-    def run(self, seconds=20):
+    def run(self, seconds=20, arguments=("10.0.0.1", "10.0.0.2")):
         process = subprocess.run(
-            ["sh", self.file, "10.0.0.1", "10.0.0.2"],
+            ["sh", self.file, *arguments],
             capture_output=True,
             text=True,
             timeout=30,
@@ -144,6 +148,7 @@ class BootingHost:
                 "PATH": f"{self.bin}:{os.environ['PATH']}",
                 "ENGINE": str(self.engine),
                 "OVERWEAVE_SECONDS": str(seconds),
+                "OVERWEAVE_LOCK": str(self.engine / "lock"),
                 "OVERWEAVE_ONCE": str(self.engine / "once"),
                 "OVERWEAVE_NO_STORE": str(self.engine / "drop-ins/no-store.conf"),
                 "OVERWEAVE_SPACES": str(self.engine),
@@ -430,3 +435,77 @@ def test_failed_docker_service_is_started_again(host):
 def test_boot_script_retries_unhealthy_gossip_until_timeout(host, code, waits):
     (host.engine / "gossip").write_text(str(code))
     assert host.run(5) == (1, [f"gave up after 5 s: {waits}"])
+
+
+def test_boot_script_keeps_trying_slowly_after_five_starts(host):
+    fails = host.given_up() / "fails"
+    fails.write_text("connection refused\n")
+    (host.engine / "then").write_text(f'[ "$(wc -l < {host.turns})" -lt 9 ] || rm -f {fails}\n')
+    assert host.run(60)[0] == 0
+    assert host.log() == [*["fails"] * 5, "start aaaa"]
+
+
+def fail_restart(host, policy="always", limit=0, error="no route", **config):
+    """Add a container on a routed network whose restart has failed, and return its folder."""
+    (host.engine / "networks").write_text("id1 overweave bridge\n")
+    state = {"Running": False, "Error": error, "StartedAt": "first"}
+    container = host.given_up(made="error", State=state, **config)
+    settings = {"RestartPolicy": {"Name": policy, "MaximumRetryCount": limit}}
+    (container / "hostconfig.json").write_text(json.dumps(settings, separators=(",", ":")))
+    return container
+
+
+def watch(host, turns=3):
+    host.turns.write_text("")
+    (host.engine / "then").write_text(f'[ "$(wc -l < {host.turns})" -lt {turns} ]\n')
+    return host.run(arguments=["watch"])[1]
+
+
+@pytest.mark.parametrize(
+    ("case", "starts"),
+    [
+        ({}, True),
+        ({"policy": "on-failure", "RestartCount": 9}, True),
+        ({"policy": "on-failure", "limit": 3, "RestartCount": 2}, True),
+        ({"policy": "on-failure", "limit": 3, "RestartCount": 3}, False),
+        ({"policy": "no"}, False),
+        ({"policy": ""}, False),
+        ({"error": ""}, False),
+        ({"HasBeenStartedBefore": False}, False),
+        (MANUALLY_STOPPED, False),
+    ],
+)
+def test_watch_starts_only_what_the_restart_policy_asks_for(host, case, starts):
+    fail_restart(host, **case)
+    watch(host)
+    assert host.log() == ["start aaaa"] * starts
+
+
+def test_watch_backs_off_and_logs_an_error_once(host):
+    (fail_restart(host) / "fails").write_text("no route\n")
+    assert watch(host, 40) == ["app does not start: no route"]
+    assert host.log() == ["fails"] * 4
+
+
+def test_watch_leaves_a_stopped_engine_alone(host):
+    fail_restart(host)
+    (host.engine / "stopped").touch()
+    (host.engine / "up").unlink()
+    assert watch(host) == []
+
+
+def test_only_an_explicit_try_starts_a_container_during_a_change(host):
+    fail_restart(host)
+    with (host.engine / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert watch(host) == []
+        assert host.run(arguments=["now"])[0] == 0
+    assert host.log() == ["start aaaa"]
+
+
+def test_container_is_kept_down_until_its_next_start(host):
+    config = fail_restart(host) / "config.v2.json"
+    assert host.run(arguments=["keep-down", CONTAINER_ID]) == (0, [])
+    assert (watch(host), host.run(arguments=["list"])) == ([], (0, []))
+    config.write_text(config.read_text().replace("first", "second"))
+    assert host.run(arguments=["list"]) == (0, [CONTAINER_ID])

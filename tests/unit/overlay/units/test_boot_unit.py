@@ -11,6 +11,10 @@ from overweave.remote.facts.installed.boot_unit import (
     FOLDER,
     FORMER_GOSSIP_SCRIPT,
     GOSSIP_SCRIPT,
+    KEPT_DOWN,
+    RESTART_FILE,
+    RESTART_FILES,
+    RESTART_UNIT,
     SCRIPT,
     UNIT,
     UNIT_FILE,
@@ -47,7 +51,7 @@ def test_boot_recovery_service_starts_after_docker_with_own_ip_as_first_argument
 )
 def test_boot_unit_is_installed_when_missing_outdated_or_disabled(its, why):
     assert boot_unit.plan_boot_unit_install("b", its, "10.0.0.2", PEERS) == [
-        InstallUnit("b", why, UNIT, WANTED_FILES, its.files, FOLDER)
+        InstallUnit("b", why, UNIT, WANTED_FILES, its.files, FOLDER, daemon=RESTART_UNIT)
     ]
 
 
@@ -58,8 +62,18 @@ def test_boot_unit_install_and_removal_are_idempotent():
     assert boot_unit.plan_boot_unit_removal("b", BootUnit()) == []
     (step,) = boot_unit.plan_boot_unit_removal("b", BootUnit(WANTED_FILES, enabled=True))
     assert step == RemoveUnit(
-        "b", "the deployment created it", UNIT, (SCRIPT, GOSSIP_SCRIPT, ADDRESS_SCRIPT, UNIT_FILE), FOLDER
+        "b", "the deployment created it", UNIT, (*WANTED_FILES, KEPT_DOWN, f"{KEPT_DOWN}.new"), FOLDER
     )
+
+
+def test_restart_unit_stays_until_the_last_network_of_a_host_goes():
+    both = BootUnit(WANTED_FILES, enabled=True, is_restart_shared=True, is_restart_enabled=True)
+    assert boot_unit.plan_restart_unit_install("b", both) == []
+    assert boot_unit.plan_restart_unit_removal("b", both, "") == []
+    assert boot_unit.plan_boot_unit_removal("b", both)[0].files == (GOSSIP_SCRIPT, UNIT_FILE)
+    routed = BootUnit(boot_unit.render_restart_unit_files(), is_restart_shared=True)
+    assert boot_unit.plan_boot_unit_removal("b", routed) == []
+    assert {*boot_unit.plan_restart_unit_removal("b", routed, "")[0].files} > {*RESTART_FILES, KEPT_DOWN}
 
 
 def test_legacy_perl_script_is_removed_and_restored_on_rollback():
@@ -72,7 +86,7 @@ def test_legacy_perl_script_is_removed_and_restored_on_rollback():
     )
     assert f"\nrm -f {FORMER_GOSSIP_SCRIPT}\n" in install.change().words[2]
     assert f"printf %s perl > {FORMER_GOSSIP_SCRIPT}\n" in install.undo().text
-    assert f"\nrm -f {GOSSIP_SCRIPT} {ADDRESS_SCRIPT}\n" in install.undo().text
+    assert f"\nrm -f {RESTART_FILE} {GOSSIP_SCRIPT} {ADDRESS_SCRIPT}\n" in install.undo().text
     assert FORMER_GOSSIP_SCRIPT in remove.files
 
 
@@ -85,7 +99,7 @@ def test_legacy_perl_script_is_removed_and_restored_on_rollback():
     ],
 )
 def test_boot_unit_query_parses_files_and_unit_state(shown, enabled, failed):
-    outputs = (shown, "script", "", "", "unit", "", "")
+    outputs = (shown, "", "script", "", "", "unit", "", "", "")
     results = [
         CommandResult(query, 0, text, "") for query, text in zip(question.queries, outputs, strict=True)
     ]

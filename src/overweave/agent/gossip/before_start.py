@@ -1,0 +1,62 @@
+"""Prepares the start of a container that Docker has given up on. finish-boot.sh runs it.
+
+Arguments: the action, the file of the notes on addresses, Docker's data directory, and for ``release`` a
+container's ID and a file for its `Attempts`. It imports no module from outside this folder, whose changes
+would rewrite the unit on all hosts.
+"""
+
+from __future__ import annotations
+
+import time
+
+from .old_copies import (
+    PROJECT_LABEL,
+    SERVICE_LABEL,
+    has_left_by_record,
+    has_successor,
+    list_containers_elsewhere,
+)
+from .pinned_addresses import BOOK_FOLDER, Attempts, get_labels, read_json, release_addresses, write_notes
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+CUT_OFF, OLD_COPY = 4, 5
+"""The exit statuses of ``release`` for a container that must not start yet, or not at all."""
+GOSSIP_SECONDS = 3
+"""An engine learns of its peers a moment before it learns of their containers."""
+
+
+def judge_placement(container: Any, attempts: Attempts) -> int:
+    """Return `CUT_OFF`, `OLD_COPY`, or 0 for a container that belongs here or that `up` has not placed."""
+    labels = get_labels(container)
+    record = read_json(f"{BOOK_FOLDER}/{labels.get(PROJECT_LABEL)}.json")
+    placement, service = record.get("placement", {}), labels.get(SERVICE_LABEL, "")
+    if service not in placement.get("services", ()) or placement.get("is_down") or not record.get("host"):
+        return 0
+    if has_left_by_record(record, service) or attempts.outdated_serial == placement["serial"]:
+        return OLD_COPY
+    try:
+        others = list_containers_elsewhere(container)
+    except (OSError, ValueError, LookupError, TypeError):
+        others = None
+    if others is None:
+        attempts.informed_at = float("inf")
+        return CUT_OFF
+    if has_successor(record, container, others):
+        attempts.outdated_serial = placement["serial"]
+        return OLD_COPY
+    attempts.informed_at = min(attempts.informed_at, time.monotonic() + GOSSIP_SECONDS)
+    return CUT_OFF if time.monotonic() < attempts.informed_at else 0
+
+
+def main(action: str, path: str, root: str, container_id: str = "", attempts_file: str = "") -> int:
+    if action == "note":
+        write_notes(path, root)
+        return 0
+    container = read_json(f"{root}/containers/{container_id}/config.v2.json")
+    attempts = Attempts(attempts_file)
+    status = judge_placement(container, attempts) or release_addresses(path, container, attempts)
+    attempts.save()
+    return status
