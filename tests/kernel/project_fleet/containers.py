@@ -5,6 +5,7 @@
 | `command: "true"`, or `"false"` | exits with 0, or 1 |
 | `CRASH=1` in its environment | exits with 1, whatever its restart policy |
 | `HEALTH=bad` there, and a `healthcheck` | is unhealthy |
+| a `healthcheck` with `interval: 1h` | stays "starting"; its test can be run with `docker exec` |
 """
 
 from __future__ import annotations
@@ -62,6 +63,8 @@ class Container:
     state: str = "created"
     exit_code: int = 0
     starts: int = 0
+    restart_codes: list[int] = field(default_factory=list)
+    """The exit codes after which Docker has restarted it. Tests add them."""
     started: float = PAST
     error: str = ""
     endpoints: dict[str, Endpoint] = field(default_factory=dict)
@@ -103,6 +106,8 @@ class Container:
         check = self.config.get("healthcheck")
         if not check or check.get("disable") or self.state == "created":
             return ""
+        if self.is_running and check.get("interval") == "1h":
+            return "starting"
         is_well = self.is_running and self.config["environment"].get("HEALTH") != "bad"
         return "healthy" if is_well else "unhealthy"
 
@@ -129,9 +134,10 @@ class Container:
         return self.config.get("labels", {}) | {LABEL + key: value for key, value in own.items()}
 
     def describe(self):
+        health = self.health.replace("starting", "health: starting")
         statuses = {
             "created": "Created",
-            "running": "Up 24 hours" + (f" ({self.health})" if self.health else ""),
+            "running": "Up 24 hours" + (f" ({health})" if health else ""),
             "exited": f"Exited ({self.exit_code}) 24 hours ago",
         }
         return {
@@ -175,7 +181,7 @@ class Container:
             "Name": f"/{self.name}",
             "Image": self.image_id,
             "State": state | ({"Health": {"Status": self.health, "Log": []}} if self.health else {}),
-            "RestartCount": 0,
+            "RestartCount": len(self.restart_codes),
             "HostnamePath": f"{STATE_FOLDER}/{self.id}/hostname",
             "HostConfig": {
                 "NetworkMode": self.networks[0],
@@ -190,10 +196,17 @@ class Container:
                 "Labels": self.labels,
                 "Entrypoint": self.config.get("entrypoint"),
                 "Cmd": self.config.get("command"),
+                "Healthcheck": self._describe_check(),
             },
             "Mounts": self.mounts,
             "NetworkSettings": self._describe_networks(),
         }
+
+    def _describe_check(self):
+        if not (test := (check := self.config.get("healthcheck", {})).get("test")):
+            return None
+        seconds = 3600 if check.get("interval") == "1h" else 1
+        return {"Test": ["CMD-SHELL", test] if isinstance(test, str) else test, "Interval": seconds * 10**9}
 
     def _list_variables(self):
         return [f"{name}={value}" for name, value in self.config["environment"].items() if value is not None]

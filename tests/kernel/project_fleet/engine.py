@@ -23,6 +23,7 @@ DOCKER_ROOT = "/srv/docker"
 VOLUME_MARK = "da7a"
 """The end of the ID of an image that declares a volume, by which it keeps that under any tag."""
 OPTIONS = {
+    "events": "--since= --until= --filter= --format=",
     "exec": f"{EXEC_OPTIONS} --env-file=",
     "load": "--quiet",
     "logs": "--tail=",
@@ -46,7 +47,7 @@ def complete_tag(tag):
 class Engine:
     """``root`` leads into the host's file system. ``on_start`` is called with each container that starts,
     while it runs; `Container` says how one fails, or ends. ``on_command`` gets the words of each command
-    before it is run, and may raise `DockerError`.
+    before it is run, and may raise `DockerError`. ``on_inspect`` gets each container that is inspected.
 
     An image whose name ends in ``-volume`` declares the volume /data. Any image can be pulled, unless the
     engine ``fails_to_pull``. Containers get addresses only in the ``networks`` that a test has added.
@@ -55,6 +56,7 @@ class Engine:
     def __init__(self, name: str, root: Path):
         self.name, self.root, self.on_start = name, root, lambda container: None
         self.on_command = lambda words: None
+        self.on_inspect = lambda container: None
         self.containers: list[Container] = []
         self.volumes: dict[str, dict] = {}
         self.images: dict[str, str] = {}
@@ -81,7 +83,7 @@ class Engine:
             case ["containers", "json"] if query in ("", "all=1"):
                 return [self._describe(c) for c in reversed(self.containers) if c.is_running or query]
             case ["containers", key, "json"]:
-                return next((c.inspect() for c in self.containers if key in (c.id, c.name)), None)
+                return next((self._inspect(c) for c in self.containers if key in (c.id, c.name)), None)
             case ["volumes"]:
                 return {"Volumes": list(self.volumes.values())}
             case ["volumes", name]:
@@ -119,6 +121,10 @@ class Engine:
         else:
             raise NotImplementedError(path)
 
+    def _inspect(self, container):
+        self.on_inspect(container)
+        return container.inspect()
+
     def _describe(self, container):
         has_tag = self.find_image(container.config["image"]) == container.image_id
         return container.describe() | ({} if has_tag else {"Image": container.image_id})
@@ -143,7 +149,10 @@ class Engine:
                 ids = names if "force" in options else [self.find_container(name).id for name in names]
                 self.remove_containers(ids, volumes="volumes" in options, force="force" in options)
             case ["logs", name]:
-                self.find_container(name)
+                return self.find_container(name).config["environment"].get("LOG", "")
+            case ["events"] if options["filter"][1:] == ["event=die"]:
+                container = self.find_container(options["filter"][0].removeprefix("container="))
+                return "".join(f"{code}\n" for code in container.restart_codes)
             case ["exec", name, *command]:
                 if not (container := self.find_container(name)).is_running:
                     raise DockerError(f"container {name} is not running")

@@ -45,7 +45,7 @@ def test_service_starts_first_unless_something_speaks_against_two_copies(tmp_pat
     ("config", "turns"),
     [
         ("{}", ["a", "b", "c"]),
-        ("{parallelism: 2, delay: 1m30s}", ["a b", "90 s c"]),
+        ("{parallelism: 2, delay: 1m30s}", ["a b", "90 s", "c"]),
         ("{parallelism: 0}", ["a b c"]),
     ],
 )
@@ -55,7 +55,7 @@ def test_update_config_says_how_many_hosts_are_updated_at_once(tmp_path, config,
     )
     states = {host: make_host("web") for host in "abc"}
     plan = plan_for_states(bundle, states)
-    stages = (stage.steps for stage in plan.changes.stages if stage.title == "web")
+    stages = (stage.steps for stage in plan.changes.stages if stage.title in ("web", "delay"))
     words = ([step.host if step.restarts else str(step)[5:] for step in steps] for steps in stages)
     assert [" ".join(word for word in found if word != "for web") for found in words] == turns
 

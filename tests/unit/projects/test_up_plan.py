@@ -104,9 +104,11 @@ def test_update_begins_on_the_broken_host_and_waits_there(shop):
         "a: wait for db",
         "b: start api",
         "b: wait for api",
+        "b: look at all new containers again",
         "a: update api",
         "a: wait for api",
         "a: wait for backup",
+        "a: look at all new containers again",
         "a: tell all clients the addresses of myshop",
     ]
     assert "hunter2" not in repr(plan)

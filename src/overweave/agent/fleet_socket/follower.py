@@ -127,7 +127,7 @@ class EngineFollower:
                         self._apply_event(json.loads(line))
 
     def _wait_for_event(self, stream: socket.socket) -> bool:
-        """Return True when there is an event, and False when other containers are withdrawn."""
+        """Return True when there is an event, and False when the marks of an update have changed."""
         while not select.select([stream], [], [], self._withdrawals.poll_seconds)[0]:
             if self._withdrawals.refresh():
                 return False
@@ -169,12 +169,12 @@ class EngineFollower:
     def _publish_all(self) -> None:
         self._withdrawals.refresh()
         if self._is_complete:
-            withdrawn = (
-                key for key, (pid, _, _) in self._details.items() if self._withdrawals.includes(key, pid)
-            )
-            self._publish(
-                {
-                    **self._containers,
-                    **{key: self._containers[key]._replace(is_stopping=True) for key in withdrawn},
-                }
-            )
+            self._publish({key: self._apply_marks(found) for key, found in self._containers.items()})
+
+    def _apply_marks(self, container: SharedContainer) -> SharedContainer:
+        pid = self._details[container.id][0]
+        if container.health == "starting" and self._withdrawals.has_passed(container.id, pid):
+            container = container._replace(health="healthy")
+        if self._withdrawals.includes(container.id, pid):
+            container = container._replace(is_stopping=True)
+        return container

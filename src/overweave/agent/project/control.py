@@ -9,11 +9,11 @@ import tempfile
 from overweave.agent.addresses.pins import Pinner
 from overweave.agent.model.needs import JOB
 from overweave.agent.model.placement import STATE_FOLDER
+from overweave.agent.readiness.waiting import Expectation, await_container
 
 from .frames import Failure
 from .overrides import override_services
 from .project import HostProject, receive_input, run_program, send_output
-from .waiting import Expectation, await_container
 
 TIES = ("depends_on", "links", "volumes_from", "network_mode", "pid", "ipc")
 """The settings from which Compose takes dependencies. `compose start` has no --no-deps."""

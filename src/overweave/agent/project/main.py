@@ -12,6 +12,8 @@ from typing import Any
 
 from overweave.agent.addresses.holders import hold_addresses, remove_holders
 from overweave.agent.addresses.requests import forget_addresses, survey_addresses, write_addresses
+from overweave.agent.readiness.waiting import await_services
+from overweave.agent.readiness.watching import watch_services
 
 from .console import attach_docker
 from .control import receive_container_files, send_container_files, start_containers
@@ -33,7 +35,6 @@ from .saved_contents import replace_links
 from .scratch import resolve_files, verify_files
 from .services import remove_secrets, remove_services, remove_volumes, start_services, stop_services
 from .snapshots import read_snapshot, save_snapshot, send_saved_files
-from .waiting import await_services
 
 UNLOCKED: tuple[Any, ...] = (
     survey_addresses,
@@ -87,6 +88,7 @@ WRITING: tuple[Any, ...] = (
     receive_data,
     start_services,
     await_services,
+    watch_services,
     remove_volumes,
     settle_updates,
     save_snapshot,

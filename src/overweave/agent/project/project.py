@@ -31,6 +31,7 @@ from overweave.agent.model.shipping import (
     encode_manifest,
 )
 from overweave.agent.runtime.engine import SOCKET, EngineClient
+from overweave.agent.runtime.serving import read_passes
 
 from .frames import BUSY, CHUNK_BYTES, DATA, END, Failure, read_chunks, send_frame
 from .state import get_label, list_entries, read_record
@@ -53,11 +54,24 @@ ENVIRONMENT = {
 """Little else, because the environment outranks a project's .env."""
 
 
+class ProjectEngine(EngineClient):
+    """Lists a container as healthy once it has passed a check of ours, so that all requests agree on that."""
+
+    def get(self, path: str) -> Any:
+        answer = super().get(path)
+        if path.startswith("/containers/json") and (passes := read_passes()):
+            for entry in (e for e in answer if e["Id"] in passes and e["Status"].endswith("starting)")):
+                container = super().get(f"/containers/{entry['Id']}/json")
+                if container and container["State"]["Pid"] == passes[entry["Id"]]:
+                    entry["Status"] = entry["Status"].replace("health: starting", "healthy")
+        return answer
+
+
 class HostProject:
     """A project's record and files on this host, for one request."""
 
     def __init__(self, name: str) -> None:
-        self.name, self.engine = name, EngineClient(ENGINE_SECONDS)
+        self.name, self.engine = name, ProjectEngine(ENGINE_SECONDS)
         try:
             self.record = read_record(name) or make_empty_record()
         except ValueError as e:

@@ -11,6 +11,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.addresses.pins import Pinner, ask_tool
+from overweave.agent.readiness.health_checks import check_unchecked
+from overweave.agent.readiness.waiting import Expectation, await_container
+from overweave.agent.readiness.watching import Watch, WatchFailure, watch_containers
 from overweave.agent.runtime.serving import hide_containers
 
 from .frames import NOTE, Failure, send_frame
@@ -18,7 +21,6 @@ from .ports import is_listening
 from .project import HostProject, run_program
 from .starts import Starter
 from .state import get_label
-from .waiting import Expectation, await_container
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -29,7 +31,12 @@ ENDED = ("created", "exited", "dead")
 
 class RolloutOrder(TypedDict):
     """How the tool wants a service updated. ``parallelism`` is how many containers are replaced at once; 0
-    for all. ``expectation`` has the fields of an `Expectation`."""
+    for all. ``expectation`` has the fields of an `Expectation`, and ``may_crash_later`` holds once a
+    container was ready.
+
+    Each new container is watched for ``monitor`` seconds while it serves; None for not even a look. The first
+    ones are watched for ``trial`` seconds before they get any request.
+    """
 
     service: str
     replicas: int
@@ -37,8 +44,11 @@ class RolloutOrder(TypedDict):
     parallelism: int
     delay: float
     drain: float
+    monitor: float | None
+    trial: float
     has_hooks: bool
     expectation: tuple[str, bool, bool]
+    may_crash_later: bool
 
 
 @dataclass
@@ -48,6 +58,7 @@ class Rollout:
     - ``is_forced``: the containers are outdated in a way that Compose can't see.
     - ``old``: those that are still to be replaced.
     - ``new``, ``leaving``: those of the present round.
+    - ``watches``: of the new ones of all rounds, by ID.
     """
 
     service: str
@@ -56,17 +67,27 @@ class Rollout:
     parallelism: int
     delay: float
     drain: float
+    monitor: float | None
+    trial: float
     has_hooks: bool
     expectation: Expectation
+    may_crash_later: bool
     is_forced: bool = False
     old: list[str] = field(default_factory=list)
     new: list[str] = field(default_factory=list)
     leaving: list[str] = field(default_factory=list)
+    watches: dict[str, Watch] = field(default_factory=dict)
 
     @classmethod
     def begin(cls, order: RolloutOrder, *, is_forced: bool) -> Rollout:
         fields: dict[str, Any] = {**order, "expectation": Expectation(*order["expectation"])}
         return cls(**fields, is_forced=is_forced)
+
+    def begin_watches(self, seconds: float) -> list[Watch]:
+        """Have the present round's containers watched for so long. Return the watches of all rounds."""
+        for key in self.watches.keys() & self.new:
+            self.watches[key].begin(seconds)
+        return list(self.watches.values())
 
 
 def _list_ids(project: HostProject, service: str) -> list[str]:
@@ -82,6 +103,8 @@ def replace_containers(
         entries = project.list_entries([rollout.service])
         _remove_containers(entry["Id"] for entry in entries if entry["State"] in ENDED)
         rollout.old = _list_ids(project, rollout.service)
+    if rollouts:
+        check_unchecked(project, [rollout.service for rollout in rollouts])
     failed: list[str] = []
     while active := [rollout for rollout in rollouts if rollout.old and rollout.service not in failed]:
         try:
@@ -90,7 +113,7 @@ def replace_containers(
         except BaseException:
             _remove_others(project, [rollout.service for rollout in active])
             raise
-        _switch_over(project, [rollout for rollout in active if rollout.service not in failed])
+        failed += _switch_over(project, [rollout for rollout in active if rollout.service not in failed])
         time.sleep(max((r.delay for r in active if r.old and r.service not in failed), default=0))
     whole = (rollout for rollout in rollouts if rollout.service not in failed)
     if scaled := [r.service for r in whole if len(_list_ids(project, r.service)) != r.replicas]:
@@ -141,7 +164,9 @@ def _start_successors(
     _retire_containers(project, [rollout for rollout in rollouts if not rollout.starts_first])
     starting, failed = [rollout for rollout in rollouts if rollout.new], []
     hidden = [key for rollout in starting if rollout.starts_first for key in rollout.new]
-    hide_containers(hidden, seconds * len(hidden) + SPARE_SECONDS)
+    hide_containers(
+        hidden, seconds * len(hidden) + max(rollout.trial for rollout in rollouts) + SPARE_SECONDS
+    )
     if counts := {rollout.service: len(_list_ids(project, rollout.service)) for rollout in starting}:
         starter.start_created(counts, *_list_scale_options(counts))
     for rollout in starting:
@@ -149,28 +174,69 @@ def _start_successors(
         must_listen = rollout.starts_first and any(is_listening(project, key) for key in rollout.leaving)
         try:
             for key in rollout.new:
-                await_container(project, key, rollout.service, rollout.expectation, seconds, must_listen)
+                seen = await_container(
+                    project, key, rollout.service, rollout.expectation, seconds, must_listen
+                )
+                if rollout.monitor is not None:
+                    later = rollout.expectation._replace(may_crash=rollout.may_crash_later)
+                    rollout.watches[key] = Watch(project, seen, later, seconds)
         except Failure as e:
             if not rollout.expectation.is_optional:
                 raise
-            _remove_containers(rollout.new)
-            project.record["journal"].pop(rollout.service)
             failed.append(rollout.service)
             send_frame(NOTE, f"warning: {e.args[0]}; it stays as it was")
+    watches = [watch for r in starting if r.service not in failed for watch in r.begin_watches(r.trial)]
+    failed += watch_containers(watches, activity="watching before the first request")
+    for rollout in starting:
+        rollout.trial = 0
+        if rollout.service in failed:
+            _remove_containers(rollout.new)
+            project.record["journal"].pop(rollout.service)
     return failed
 
 
-def _switch_over(project: HostProject, rollouts: Sequence[Rollout]) -> None:
-    """Give the traffic to the new containers, and remove the old ones once they have drained."""
+def _switch_over(project: HostProject, rollouts: Sequence[Rollout]) -> set[str]:
+    """Give the traffic to the new containers, and watch them while the old ones drain and stand by. Then
+    remove the old ones. Return the services that failed and may do so. Raises `Failure`."""
+    leaving = _journal_switch(project, rollouts)
+    drain = max((rollout.drain for rollout in rollouts if rollout.leaving), default=0)
+    hide_containers(leaving, max([drain, *(r.monitor or 0 for r in rollouts)]) + SPARE_SECONDS)
+    ask_tool()
+    try:
+        failed = watch_containers([w for r in rollouts for w in r.begin_watches(r.monitor or 0)], drain)
+    except WatchFailure:
+        _switch_back(project, rollouts, {rollout.service for rollout in rollouts}, drain)
+        _end_round(project, rollouts)
+        raise
+    if failed:
+        _switch_back(project, rollouts, failed, drain)
+    elif leaving:
+        ask_tool(leaving=leaving)
+    _end_round(project, rollouts)
+    return failed
+
+
+def _switch_back(project: HostProject, rollouts: Sequence[Rollout], services: set[str], drain: float) -> None:
+    """Return some services' traffic to the old containers that stand by, and let the new ones leave."""
+    for rollout in (r for r in rollouts if r.service in services and r.leaving):
+        rollout.leaving = rollout.new
+    drain_containers(_journal_switch(project, rollouts), drain)
+
+
+def _journal_switch(project: HostProject, rollouts: Sequence[Rollout]) -> list[str]:
+    """Record that all containers stay but the leaving ones, and return those."""
     _write_journal(
         project,
         {r.service: [k for k in _list_ids(project, r.service) if k not in r.leaving] for r in rollouts},
     )
-    leaving = [key for rollout in rollouts for key in rollout.leaving]
-    drain_containers(leaving, max((rollout.drain for rollout in rollouts if rollout.leaving), default=0))
+    return [key for rollout in rollouts for key in rollout.leaving]
+
+
+def _end_round(project: HostProject, rollouts: Sequence[Rollout]) -> None:
+    has_leaving = any(rollout.leaving for rollout in rollouts)
     _retire_containers(project, rollouts)
     _close_journal(project, [rollout.service for rollout in rollouts])
-    if leaving:
+    if has_leaving:
         # For the clients that have started meanwhile.
         ask_tool()
 

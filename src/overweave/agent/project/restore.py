@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.needs import SERVER
 from overweave.agent.model.placement import PARTIAL
+from overweave.agent.readiness.waiting import Expectation, await_container
 
 from .frames import BUSY, NEED, NOTE, Failure, send_frame
 from .overrides import override_services
 from .places import compute_fingerprint
 from .ports import is_listening
 from .project import OUTPUT_LINES, HostProject, receive_input, run_program
-from .waiting import Expectation, await_container
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

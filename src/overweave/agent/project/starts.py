@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.addresses.pins import Pinner
-from overweave.agent.runtime.serving import hide_containers
+from overweave.agent.runtime.serving import hide_containers, read_passes
 
 from .frames import Failure
+from .overrides import override_services
 from .project import HostProject, run_program
 from .state import STOPPED, get_label, get_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable
+    from collections.abc import Callable, Collection, Iterable, Mapping
 
 SLOW_SECONDS = 2
 """When Compose has waited so long for some container to stop, the other services go on without it."""
@@ -26,7 +28,9 @@ class Starter:
     def __init__(self, project: HostProject, *, no_deps: bool) -> None:
         self._project, self._no_deps, self.pinner = project, no_deps, Pinner(project)
 
-    def run_compose(self, names: Iterable[str], *options: str) -> None:
+    def run_compose(
+        self, names: Iterable[str], *options: str, variables: Mapping[str, str] | None = None
+    ) -> None:
         """Run `docker compose up` for some services, if there are any. Raises `Failure`."""
         if words := sorted(names):
             command = (
@@ -38,23 +42,46 @@ class Starter:
                 *["--no-deps"] * self._no_deps,
             )
             failure = f"Compose can't start {', '.join(words)}"
-            run_program(failure, *command, *options, "--", *words, folder=self._project.record["folder"])
+            folder = self._project.record["folder"]
+            run_program(failure, *command, *options, "--", *words, folder=folder, variables=variables)
 
     def start_created(self, names: Collection[str], *options: str) -> None:
         """Start the services' containers as they are. An address that can't be had keeps none from that."""
         try:
-            self.run_compose(names, "--detach", "--no-recreate", *options)
+            if changes := self._relax_dependencies():
+                with override_services(self._project, changes) as variables:
+                    self.run_compose(names, "--detach", "--no-recreate", *options, variables=variables)
+            else:
+                self.run_compose(names, "--detach", "--no-recreate", *options)
         except Failure:
             if not self.pinner.unpin_refused(self._project.list_entries(names)):
                 raise
             self.start_created(names, *options)
+
+    def _relax_dependencies(self) -> dict[str, list[str]]:
+        """Return the settings with which Compose does not wait until Docker, too, has checked the services
+        that have passed a check of ours."""
+        if self._no_deps or not (passes := read_passes()):
+            return {}
+        entries = self._project.list_entries(self._project.record["started"])
+        passed = {
+            get_label(e, "service") for e in entries if e["Id"] in passes and "(healthy)" in e["Status"]
+        }
+        services = json.loads(self._project.render_files())["services"] if passed else {}
+        changes = {}
+        for name, service in services.items():
+            needs = service.get("depends_on") or {}
+            for other in passed.intersection(needs):
+                needs[other]["condition"] = "service_started"
+                changes[name] = [f"depends_on: !override {json.dumps(needs)}"]
+        return changes
 
     def renew_services(self, names: Collection[str], *options: str) -> None:
         """Do what `docker compose up --detach` does with these options, and keep the containers'
         addresses."""
         project, placement = self._project, self._project.record["placement"]
         servers = {*names} - {*placement["jobs"]}
-        if not servers:
+        if not servers and not (names and self._relax_dependencies()):
             self.run_compose(names, "--detach", *options)
             return
         old = project.list_entries(servers)

@@ -87,6 +87,7 @@ class ContainerWatcher:
         # A key has the container's id, and all else that needs a new inspection when it changes.
         self._known: dict[tuple[str, ...], _RunningContainer | None] = {}
         self._healthy: set[str] = set()
+        self._starting: set[str] = set()
         self._withdrawals = Withdrawals()
         self._networks: dict[str, Any] = {}
         self._unread = b""
@@ -166,7 +167,8 @@ class ContainerWatcher:
         self._withdrawals.refresh()
         for key, running in self._known.items():
             if running:
-                is_healthy = key[0] in self._healthy or not running.has_health_check
+                has_passed = key[0] in self._starting and self._withdrawals.has_passed(key[0], running.pid)
+                is_healthy = key[0] in self._healthy or has_passed or not running.has_health_check
                 is_ready = is_healthy and not self._withdrawals.includes(key[0], running.pid)
                 containers += (container._replace(is_ready=is_ready) for container in running.joined)
             for network, names in running.other_names.items() if running else ():
@@ -188,6 +190,7 @@ class ContainerWatcher:
         known = set() if self._ports.restore(self._engine) else set(self._known)
         listed = [(entry, _find_endpoints(entry)) for entry in self._engine.get("/containers/json")]
         self._healthy = {entry["Id"] for entry, _ in listed if "(healthy)" in entry["Status"]}
+        self._starting = {entry["Id"] for entry, _ in listed if "starting)" in entry["Status"]}
         on_fleet = (endpoints for _, endpoints in listed if not self._segments.keys().isdisjoint(endpoints))
         shared = {network for endpoints in on_fleet for network in endpoints}
         keys = {

@@ -32,6 +32,7 @@ class Instructions(NamedTuple):
     remove_orphans: bool = False
     timeout: float = WAIT_SECONDS
     drain: float = DRAIN_SECONDS
+    watch_for: str = ""
 
 
 @frozen

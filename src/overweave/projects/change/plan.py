@@ -30,6 +30,7 @@ from overweave.projects.planning.packing import Packer, list_guests
 from overweave.projects.planning.placement import Wishes
 from overweave.projects.planning.plan import ProjectPlan, plan_project
 from overweave.projects.planning.proxies import give_fleet_socket, require_fleet_socket
+from overweave.projects.planning.strategy import parse_watch_option
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.compose_program import (
     MIN_VERSION,
@@ -134,6 +135,7 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> list[
         kept_releases=change.kept_releases,
         seconds=change.instructions.timeout,
         drain=max(0, change.instructions.drain),
+        watch=parse_watch_option(change.instructions.watch_for),
         cause=change.cause,
         who=who,
         time=time.time(),

@@ -156,13 +156,15 @@ def _apply_or_undo(session: Session, planned: ChangePlan, operator: Operator, ne
 def _undo_projects(session: Session, planned: ChangePlan, causes: Sequence[OverweaveError]) -> list[str]:
     """Return each project to what it ran before, and return the lines that say what has become of them."""
     lines: list[str] = []
-    unannounced = [line for cause in causes for line in cause.message.splitlines()]
+    unannounced = list(causes)
     for project in planned.projects:
         try:
             undoing = for_undo(planned.change, project, survey_project(session, project.name))
             if undoing.change:
                 while unannounced:
-                    session.progress(causes[0].host, unannounced.pop(0))
+                    # Only the reason for the way back: the error at the end has the log.
+                    cause = unannounced.pop(0)
+                    session.progress(cause.host, cause.message.partition("\n")[0].removesuffix(":"))
                 run_change(session, undoing.change, Operator())
             lines += undoing.lines
         except Interrupted:

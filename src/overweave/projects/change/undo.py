@@ -103,7 +103,7 @@ def _make_change(
     return Change(
         Cause(UNDO),
         [kept],
-        Instructions(timeout=failed.instructions.timeout, drain=failed.instructions.drain),
+        Instructions(timeout=failed.instructions.timeout, drain=failed.instructions.drain, watch_for="0"),
         networks=Networks.LEAVE,
         reopened=states.keys(),
         undoes_failure=False,

@@ -18,10 +18,12 @@ class AddressPlanner:
     def __init__(self, decided: Decisions) -> None:
         self._decided, summary = decided, decided.bundle.summary
         fixed = {network.name: [*map(str, network.fixed)] for network in summary.networks}
+        monitors = (service.update.monitor for service in decided.bundle.services.values())
+        watch = decided.intent.watch or max(monitors, default=0)
         self.scope = AddressScope(
             fixed={name: fixed.get(name, []) for name in summary.network_names.values()},
             has_all_hosts=not decided.intent.away,
-            seconds=decided.intent.seconds + decided.intent.drain,
+            seconds=decided.intent.seconds + decided.intent.drain + watch,
             began=decided.intent.time,
         )
 

@@ -47,6 +47,7 @@ class Intent:
     - ``moves_tags_back``: the images' names mean the target's images again, also if we did not build them.
     - ``refetched``: the services that take a new image if no host has that of the target.
     - ``kept_releases``: 0 keeps the number that the hosts have.
+    - ``watch``: the seconds that replace each service's `monitor`. With 0, no container gets a second look.
     """
 
     wishes: Wishes = field(default_factory=dict)
@@ -64,6 +65,7 @@ class Intent:
     kept_releases: int = 0
     seconds: float = WAIT_SECONDS
     drain: float = DRAIN_SECONDS
+    watch: float | None = None
     cause: Cause = field(default_factory=Cause)
     who: str = ""
     time: float = 0

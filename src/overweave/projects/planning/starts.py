@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import dropwhile
 
 from overweave.agent.model.needs import AWAITED, JOB, SERVER
 from overweave.agent.model.placement import Deployment, Started, is_replaced
 from overweave.agent.project.replacement import RolloutOrder
-from overweave.agent.project.waiting import Expectation
+from overweave.agent.readiness.waiting import Expectation
 from overweave.core.grouping import group_by_key
 from overweave.projects.addresses.decisions import AddressScope
 from overweave.projects.addresses.promises import Demand
@@ -17,7 +18,14 @@ from overweave.projects.data.plan import DataPlan
 from overweave.projects.images.plan import ImagePlan
 from overweave.projects.reading.model import HEALTH_CONDITION, JOB_CONDITION, Bundle
 from overweave.projects.releases.history import find_history
-from overweave.projects.steps.services import AwaitServices, Pause, StartServices, list_container_ids
+from overweave.projects.steps.services import (
+    AwaitServices,
+    Lookout,
+    Pause,
+    RevisitServices,
+    StartServices,
+    list_container_ids,
+)
 from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.steps import Stage, Step
 
@@ -153,23 +161,44 @@ class StartPlanner:
         A new service is awaited at the end, unless others wait for it: it may need a later one to be healthy.
         """
         awaited = self.strategies.keys() | self.bundle.find_awaited(JOB_CONDITION, HEALTH_CONDITION)
+        expectations = {name: self._describe_later_expectation(name, starts) for name, _ in starts}
+        lookout = Lookout(self.bundle.remote, expectations, self.intent.seconds)
         for wave in self.bundle.waves:
             turns = group_by_key(
                 (turn, (host, name)) for name in wave for turn, host in self._list_turns(name, starts)
             )
             for turn, pairs in sorted(turns.items()):
+                if turn:
+                    yield Stage("delay", tuple(self._pause(pairs)))
+                    yield from self._revisit(turns[0], lookout)
                 steps: list[Step] = []
                 for host, names in group_by_key(pairs).items():
-                    if delay := turn and max(self.bundle.services[name].update.delay for name in names):
-                        steps.append(
-                            Pause(host, "its `update_config` has a delay", self.bundle.remote, delay)
-                        )
                     steps += (*copy_files(host, names), self._start(host, names, starts))
-                steps += self._await([pair for pair in pairs if pair[1] in awaited], starts)
+                steps += self._await([pair for pair in pairs if pair[1] in awaited], starts, lookout)
                 yield Stage(" + ".join(dict.fromkeys(name for _, name in pairs)), tuple(steps))
-        yield Stage(
-            "health", tuple(self._await([(h, name) for name, h in starts if name not in awaited], starts))
-        )
+        pairs = [(host, name) for name, host in starts]
+        yield Stage("health", tuple(self._await([p for p in pairs if p[1] not in awaited], starts, lookout)))
+        yield from self._revisit(pairs, lookout)
+
+    def _pause(self, pairs: Iterable[tuple[str, str]]) -> Iterator[Step]:
+        for host, names in group_by_key(pairs).items():
+            if delay := max(self.bundle.services[name].update.delay for name in names):
+                yield Pause(host, "its `update_config` has a delay", self.bundle.remote, delay)
+
+    def _revisit(self, pairs: Iterable[tuple[str, str]], lookout: Lookout) -> Iterator[Stage]:
+        """Yield the stage that looks at the new containers again. A first start has no release to return to,
+        and is left to the final check."""
+        hosts = [host for host, name in pairs if self._choose_monitor(name) is not None]
+        if hosts and self.strategies:
+            step = RevisitServices(hosts[0], "a crash stops the run", self.bundle.remote, lookout)
+            yield Stage("watch", (step,))
+
+    def _choose_monitor(self, name: str) -> float | None:
+        """Return for how long a service's new containers are watched; None if they get no second look."""
+        if name in self._jobs or self.intent.watch == 0:
+            return None
+        # A kept release has had its watch, and the way back to it is urgent.
+        return self.intent.watch or (0 if self.intent.target else self.bundle.services[name].update.monitor)
 
     def _list_turns(self, name: str, starts: Starts) -> list[tuple[int, str]]:
         """Return the turn of each host. A service that runs is updated host by host, the broken ones
@@ -208,7 +237,9 @@ class StartPlanner:
             follows={name: self._list_followed(name, host) for name in names},
             inputs={name: services[name].input_arguments for name in names},
             forced=sorted({*names}.intersection(self.intent.forced)),
-            rollouts=[self._describe_rollout(name, starts) for name in staying if self._rolls(name, host)],
+            rollouts=[
+                self._describe_rollout(name, host, starts) for name in staying if self._rolls(name, host)
+            ],
             data=self.data.list_keys(*names),
             named=list(self.data.name_volumes(host, names)),
             deployed=self.deployed,
@@ -224,8 +255,11 @@ class StartPlanner:
             return False
         return self.strategies[name].starts_first or (replicas > 1 and bool(state.list_running([name])[1:]))
 
-    def _describe_rollout(self, name: str, starts: Starts) -> RolloutOrder:
-        service = self.bundle.services[name]
+    def _describe_rollout(self, name: str, host: str, starts: Starts) -> RolloutOrder:
+        service, monitor = self.bundle.services[name], self._choose_monitor(name)
+        is_first = (0, host) in self._list_turns(name, starts)
+        # A trial must not keep the fix for a broken service waiting.
+        has_trial = is_first and self.strategies[name].starts_first and self._is_serving(name, host)
         return {
             "service": name,
             "replicas": service.replicas,
@@ -233,8 +267,11 @@ class StartPlanner:
             "parallelism": service.update.parallelism,
             "delay": service.update.delay,
             "drain": self.intent.drain,
+            "monitor": monitor,
+            "trial": monitor if monitor and has_trial else 0,
             "has_hooks": service.update.has_stop_hooks,
             "expectation": self._describe_expectation(name, starts),
+            "may_crash_later": self._describe_later_expectation(name, starts).may_crash,
         }
 
     def _describe_expectation(self, name: str, starts: Starts) -> Expectation:
@@ -253,7 +290,23 @@ class StartPlanner:
         may_crash = not has_run or any(other in writers - self._jobs for other, _ in starts)
         return Expectation(role, is_optional, may_crash)
 
-    def _await(self, pairs: Iterable[tuple[str, str]], starts: Starts) -> Iterator[Step]:
+    def _describe_later_expectation(self, name: str, starts: Starts) -> Expectation:
+        """Return what to expect of a service once it was ready. It may crash when the run goes on to stop the
+        only container of a server, which it may need without saying so."""
+        expectation = self._describe_expectation(name, starts)
+        later = {
+            other for wave in dropwhile(lambda wave: name not in wave, self.bundle.waves) for other in wave
+        }
+        may_lose_server = any(
+            other in self.states[host].listening
+            and name not in self.bundle.services[other].dependencies
+            and not (self._rolls(other, host) or self.hosts[other][1:])
+            for other, host in starts
+            if other in later and other != name
+        )
+        return expectation._replace(may_crash=expectation.may_crash or may_lose_server)
+
+    def _await(self, pairs: Iterable[tuple[str, str]], starts: Starts, lookout: Lookout) -> Iterator[Step]:
         for host, names in group_by_key(pairs).items():
             expectations = {name: self._describe_expectation(name, starts) for name in names}
             yield AwaitServices(
@@ -262,7 +315,13 @@ class StartPlanner:
                 self.bundle.remote,
                 expectations,
                 self.intent.seconds,
-                self.addresses if any(self._has_other_containers(name, host) for name in names) else None,
+                monitors={n: seconds for n in names if (seconds := self._choose_monitor(n)) is not None},
+                former=list_container_ids(self.states, [(host, name) for name in names]),
+                rolled=[n for n in names if (host, n) not in self.removed and self._rolls(n, host)],
+                lookout=lookout,
+                addresses=self.addresses
+                if any(self._has_other_containers(name, host) for name in names)
+                else None,
             )
 
     def _has_other_containers(self, name: str, host: str) -> bool:

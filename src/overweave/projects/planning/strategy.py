@@ -9,18 +9,21 @@ from typing import Any, NamedTuple
 from overweave.agent.model.data_keys import (
     parse_key,
 )
+from overweave.core.errors import UsageError
 from overweave.inventory.compose.normalize import index_settings, is_true
 from overweave.inventory.compose.text import ComposeError, get_location
 from overweave.projects.reading.model import JOB_CONDITION, Bundle, UpdateConfig
 from overweave.projects.survey.facts import States
 
 START_FIRST, STOP_FIRST = "start-first", "stop-first"
-UNIT_SECONDS = {"us": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
-DURATION = re.compile(r"(\d{1,9}(?:\.\d+)?)(us|ms|s|m|h)")
+UNIT_SECONDS = {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
+NUMBER = r"\d{1,12}(?:\.\d+)?"
+DURATION = re.compile(f"({NUMBER})({'|'.join(UNIT_SECONDS)})")
 VALUES = {
     "order": f"|{START_FIRST}|{STOP_FIRST}",
     "parallelism": r"|\d{1,6}",
     "delay": f"|0|(?:{DURATION.pattern})+",
+    "monitor": f"|0|(?:{DURATION.pattern})+",
     "failure_action": "|rollback|pause|continue",
 }
 ORDER_LINE = f"`deploy: {{update_config: {{order: {START_FIRST}}}}}`"
@@ -49,7 +52,7 @@ def read_update_config(name: str, body: Mapping[str, Any]) -> UpdateConfig:
     for key in (key for key, pattern in VALUES.items() if not re.fullmatch(pattern, words[key])):
         raise ComposeError(
             f"{get_location(written[key], '')}: service {name} has no valid `{key}` in its `update_config`",
-            hint="as in {order: start-first, parallelism: 2, delay: 10s, failure_action: pause}",
+            hint="as in {order: start-first, parallelism: 2, delay: 10s, monitor: 1m, failure_action: pause}",
         )
     check = index_settings(body.get("healthcheck"))
     test = check.get("test")
@@ -57,13 +60,27 @@ def read_update_config(name: str, body: Mapping[str, Any]) -> UpdateConfig:
     return UpdateConfig(
         order=words["order"],
         parallelism=int(words["parallelism"] or 1),
-        delay=sum(float(number) * UNIT_SECONDS[unit] for number, unit in DURATION.findall(words["delay"])),
+        delay=_parse_duration(words["delay"]),
+        monitor=_parse_duration(words["monitor"]),
         failure_action=words["failure_action"],
         has_health_check=False if is_disabled else True if test else None,
         has_stop_hooks=bool(body.get("pre_stop")),
         has_devices=bool(body.get("devices") or body.get("gpus")),
         obstacle=_find_written_obstacle(body),
     )
+
+
+def _parse_duration(text: str) -> float:
+    return sum(float(number) * UNIT_SECONDS[unit] for number, unit in DURATION.findall(text))
+
+
+def parse_watch_option(text: str) -> float | None:
+    """Return the seconds of --watch-for; None without the option. Raises `UsageError`."""
+    if re.fullmatch(NUMBER, text):
+        return float(text)
+    if not re.fullmatch(VALUES["monitor"], text):
+        raise UsageError(f"--watch-for: {text!r} is no time", hint="write seconds, or a time such as 1m30s")
+    return _parse_duration(text) if text else None
 
 
 def _find_written_obstacle(body: Mapping[str, Any]) -> str:

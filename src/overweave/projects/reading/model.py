@@ -104,6 +104,7 @@ class UpdateConfig:
     order: str
     parallelism: int
     delay: float
+    monitor: float
     failure_action: str
     has_health_check: bool | None
     has_stop_hooks: bool

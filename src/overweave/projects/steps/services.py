@@ -1,22 +1,24 @@
-"""The steps that start, await, stop and remove services."""
+"""The steps that start, await, watch, stop and remove services."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from overweave.agent.model.addresses import Question
 from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import Deployment, Started
 from overweave.agent.project.replacement import RolloutOrder, settle_updates
 from overweave.agent.project.services import remove_services, remove_volumes, start_services, stop_services
-from overweave.agent.project.waiting import Expectation, await_services
+from overweave.agent.readiness.waiting import Expectation, Sighting, await_services
+from overweave.agent.readiness.watching import watch_services
 from overweave.core.frozen import frozen
 from overweave.projects.addresses.decisions import AddressScope
 from overweave.projects.addresses.publish import publish_addresses
 from overweave.projects.addresses.steps import call_with_addresses
 from overweave.projects.data.copies import describe_data
 from overweave.projects.survey.facts import HostState, survey_host
+from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps.base import abbreviate_names
 from overweave.remote.steps.context import StepContext
 
@@ -61,7 +63,8 @@ class StartServices(ServiceStep):
     addresses: AddressScope = field(repr=False)
 
     def __str__(self) -> str:
-        return f"{'update' if self.running else 'start'} {', '.join(self.services)}"
+        seconds = max((order["monitor"] or 0 for order in self.rollouts), default=0)
+        return f"{'update' if self.running else 'start'} {', '.join(self.services)}{_describe_watch(seconds)}"
 
     def run(self, context: StepContext) -> None:
         hosts = {host for followed in self.follows.values() for host, _ in followed}
@@ -95,18 +98,44 @@ class StartServices(ServiceStep):
             )
 
 
+def _describe_watch(seconds: float) -> str:
+    return f", and watch for {seconds:g} s" if seconds else ""
+
+
 def list_container_ids(states: Mapping[str, HostState], places: Sequence[tuple[str, str]]) -> list[str]:
     return sorted(
         container.id for host, service in places for container in states[host].list_containers(service)
     )
 
 
+@dataclass
+class Lookout:
+    """The containers that a run has found ready so far, by host. The steps of one plan share it.
+    ``expectations`` hold from then on, and ``seconds`` is the time-out."""
+
+    project: RemoteProject
+    expectations: Mapping[str, Expectation]
+    seconds: float
+    sightings: dict[str, list[Sighting]] = field(default_factory=dict)
+
+    def watch_host(self, context: StepContext, host: str) -> None:
+        """Look at a host's containers, for as long as they are still to be watched. Raises their failure."""
+        self.sightings[host] = self.project.call(
+            context, host, watch_services, self.sightings[host], self.expectations, self.seconds
+        )
+
+
 @frozen
 class AwaitServices(ProjectStep):
-    """With ``addresses``, clients were kept from the new containers, and may call them afterwards."""
+    """Wait until services are ready, and watch them; `await_services` explains the fields. With
+    ``addresses``, clients were kept from the new containers, and may call them once they are ready."""
 
     expectations: Mapping[str, Expectation]
     seconds: float
+    monitors: Mapping[str, float]
+    former: Sequence[str] = field(repr=False)
+    rolled: Sequence[str]
+    lookout: Lookout = field(repr=False, compare=False)
     addresses: AddressScope | None = field(default=None, repr=False)
 
     @property
@@ -114,13 +143,39 @@ class AwaitServices(ProjectStep):
         return list(self.expectations)
 
     def __str__(self) -> str:
-        return f"wait for {', '.join(self.services)}"
+        seconds = max((own for name, own in self.monitors.items() if name not in self.rolled), default=0)
+        return f"wait for {', '.join(self.services)}{_describe_watch(seconds)}"
 
     def run(self, context: StepContext) -> None:
         with explain_failure(RETRY_HINT):
-            self._call(context, await_services, expectations=self.expectations, seconds=self.seconds)
+            sightings = self._call(
+                context,
+                await_services,
+                self.expectations,
+                self.seconds,
+                self.monitors,
+                self.former,
+                self.rolled,
+            )
         if self.addresses:
             publish_addresses(context, self.project, self.addresses, Question(claims=[], leaving=[]))
+        self.lookout.sightings.setdefault(self.host, []).extend(sightings)
+        if any(sighting["seconds"] for sighting in sightings):
+            self.lookout.watch_host(context, self.host)
+
+
+@frozen
+class RevisitServices(ProjectStep):
+    """It works on all hosts that have new containers, and is listed under one."""
+
+    lookout: Lookout = field(repr=False, compare=False)
+
+    def __str__(self) -> str:
+        return "look at all new containers again"
+
+    def run(self, context: StepContext) -> None:
+        hosts = [host for host, sightings in self.lookout.sightings.items() if sightings]
+        context.each(hosts, lambda host: self.lookout.watch_host(context, host))
 
 
 @frozen
