@@ -219,6 +219,14 @@ def test_container_is_recreated_for_new_settings_a_new_image_or_by_force(docker)
     docker.do(f"docker volume rm {anonymous[1]}")
 
 
+def test_container_with_an_hourly_check_stays_starting_and_shows_its_test(docker):
+    docker.write(rare="healthcheck: {test: 'exit 0', interval: 1h}")
+    docker.do(f"{UP} --detach")
+    assert docker.await_state("rare-1", "(health: starting)")["Health"]["Status"] == "starting"
+    check = docker.inspect("rare-1")["Config"]["Healthcheck"]
+    assert check == {"Test": ["CMD-SHELL", "exit 0"], "Interval": 3600 * 10**9}
+
+
 def test_state_tells_health_crashes_jobs_and_stops_apart(docker):
     docker.write(
         plain="",

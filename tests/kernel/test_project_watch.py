@@ -24,6 +24,7 @@ def get_version(container):
 
 def crash(container):
     container.restart_codes.append(3)
+    container.log = "out of luck, token=s3same"
 
 
 def fall_ill(container):
@@ -138,7 +139,6 @@ def test_crash_on_the_first_host_keeps_the_release_from_the_second(site):
 
 def test_crash_before_the_end_undoes_the_release_and_shows_its_log_once(site):
     site.deploy()
-    site.write_version("2", LOG="out of luck\n")
     site.break_first_host_when_second_starts(crash)
     lines = []
     session = tool.open_session(site.hosts, progress=lambda host, what: lines.append(f"{host}: {what}"))
@@ -146,6 +146,7 @@ def test_crash_before_the_end_undoes_the_release_and_shows_its_log_once(site):
         tool.run_command(session, ComposeSource(site.folder), ["up"])
     assert "b: service api has exited with code 3 after it was ready" in lines
     assert (site.list_versions(), f"{lines}{failure.value}".count("out of luck")) == ("11", 1)
+    assert "s3same" not in str(failure.value)
 
 
 def test_worker_that_ends_well_and_is_restarted_has_not_crashed(site):

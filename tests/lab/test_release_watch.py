@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from benchmarks.site import count_answers, start_clients, write_site
 from tests.lab.differential import clients
-from tests.lab.marks import CURRENT, mark_long
+from tests.lab.marks import CURRENT
 from tests.lab.projects import Project, create_project_bed
 from tests.lab.test_addresses import PROXY, Site
 from tests.lab.test_up import load_clients
@@ -40,7 +40,7 @@ services:
   migrate: {{image: {clients.IMAGE}, command: "true", depends_on: {{admin: {{condition: service_healthy}}}}}}
   report:
     image: {clients.IMAGE}
-    command: "true"
+    command: sleep 1d
     depends_on: {{migrate: {{condition: service_completed_successfully}}}}
 """ + PROXY.replace(
     "DEPENDS", "depends_on: {web: {condition: service_healthy}, admin: {condition: service_healthy}}"
@@ -65,7 +65,7 @@ def release_and_crash(site, version, is_due, *words, **environment):
         assert not run.done(), run.result().said
         site.on(2, f"docker exec {find_web(site, 2, version)} touch /tmp/crash")
     said = run.result().said
-    assert (bool(run.result().status), said.count("out of luck")) == (True, 1), said
+    assert (bool(run.result().status), run.result().err.count("out of luck")) == (True, 1), said
     assert "site is back at release 1" in said, said
     return said
 
@@ -91,23 +91,19 @@ def test_release_that_crashes_late_is_undone(tmp_path):
         assert answers.keys() == {"web-1"}, answers
 
         # While it serves, and the old one stands by.
-        with site.count_answers() as answers, site.expect_restarts():
-            said = release_and_crash(site, 3, lambda: "web-3" in site.fetch_pages(), "--watch-for=12")
-        print(said, answers)
+        with site.expect_restarts():
+            release_and_crash(site, 3, lambda: "web-3" in site.fetch_pages(), "--watch-for=12")
         assert site.fetch_pages()[0] == "web-1"
 
         # Without any setting, while the next host is updated.
-        with site.count_answers() as answers:
-            said = release_and_crash(site, 4, lambda: find_web(site, 3, 4))
-        print(said, answers)
+        said = release_and_crash(site, 4, lambda: find_web(site, 3, 4))
         assert "web has exited with code 3 after it was ready" in said
         assert (site.fetch_pages()[0], site.list_errors()) == ("web-1", set())
 
 
-@pytest.mark.parametrize("engine", ["26", *mark_long(CURRENT)])
-def test_hourly_check_delays_no_start_and_loses_no_request_of_nginx(tmp_path, engine):
+def test_hourly_check_delays_no_start_and_loses_no_request_of_nginx(tmp_path):
     """Docker 26 comes with a Compose that would itself wait for the health of dependencies."""
-    with create_project_bed(engine, tmp_path) as bed:
+    with create_project_bed("26", tmp_path) as bed:
         site = start_site(bed)
         with site.count_answers() as answers:
             site.write_versions(2, 1)

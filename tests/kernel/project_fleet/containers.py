@@ -67,6 +67,7 @@ class Container:
     """The exit codes after which Docker has restarted it. Tests add them."""
     started: float = PAST
     error: str = ""
+    log: str = ""
     endpoints: dict[str, Endpoint] = field(default_factory=dict)
     sandbox: Sandbox | None = None
 

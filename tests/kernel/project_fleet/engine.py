@@ -149,7 +149,7 @@ class Engine:
                 ids = names if "force" in options else [self.find_container(name).id for name in names]
                 self.remove_containers(ids, volumes="volumes" in options, force="force" in options)
             case ["logs", name]:
-                return self.find_container(name).config["environment"].get("LOG", "")
+                return self.find_container(name).log
             case ["events"] if options["filter"][1:] == ["event=die"]:
                 container = self.find_container(options["filter"][0].removeprefix("container="))
                 return "".join(f"{code}\n" for code in container.restart_codes)

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import subprocess
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 from overweave.agent.model.needs import AWAITED, JOB, SERVER
+from overweave.agent.project.evidence import hide_secrets, read_last_words
 from overweave.agent.project.frames import BUSY, NOTE, Failure, send_frame
 from overweave.agent.project.places import list_used_keys, observe_data
 from overweave.agent.project.ports import is_listening
-from overweave.agent.project.project import OUTPUT_LINES, HostProject, run_program
+from overweave.agent.project.project import OUTPUT_LINES, HostProject
 from overweave.agent.project.state import get_label, get_name, parse_time
 from overweave.agent.runtime.serving import IDLE_POLL_SECONDS, mark_passed
 
@@ -133,7 +133,7 @@ def await_container(
             log = read_log(container, early.check)
             raise Failure(f"service {service} {problem.text}{late}", log, problem.hint)
         if is_new and container["State"]["Status"] == "restarting":
-            last_line = "".join(_read_output(container).splitlines()[-1:])
+            last_line = "".join(read_last_words(container, 1).splitlines()[:1])
             send_frame(NOTE, f"{service} has crashed, and Docker tries again: {last_line}")
         elif now > shown + 5:
             shown = now
@@ -219,16 +219,13 @@ def _has_settled(container: Any) -> bool:
     return _measure_age(container) >= settling
 
 
-def _read_output(container: Any) -> str:
-    command = ("docker", "logs", f"--tail={OUTPUT_LINES}", container["Id"])
-    return run_program("", *command, stderr=subprocess.STDOUT)
-
-
 def read_log(container: Any, check: HealthCheck | None) -> str:
-    """Return a container's last lines, and those of its health check: of our own run, if that has failed."""
-    outputs = [run["Output"] for run in container["State"].get("Health", {}).get("Log") or ()]
-    last = check.output if check and check.failures else "".join(outputs[-1:])
-    return _read_output(container) + (last and f"health check: {last}")
+    """Return a container's last words, with the output of our own run of its check if that has failed."""
+    lines = read_last_words(container, OUTPUT_LINES).splitlines()
+    if check and check.failures:
+        own = [f"health check: {line}" for line in hide_secrets(check.output, container).splitlines()]
+        lines += [line for line in own if line not in lines]
+    return "\n".join(lines)
 
 
 def _find_problem(container: Any, expectation: Expectation, restarts: int) -> Problem | None:
