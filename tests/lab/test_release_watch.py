@@ -28,7 +28,7 @@ x-server: &server
     - sh
     - -c
     - |
-      echo $$TEXT > /www/index.html; sleep 2; httpd -p 8000 -h /www
+      echo $$TEXT > /www/index.html; sleep $${{SET_UP:-2}}; httpd -p 8000 -h /www
       until [ -e /tmp/crash ]; do sleep 0.2; done; rm /tmp/crash; echo out of luck; exit 3
   healthcheck: {{test: "wget -qO- 127.0.0.1:8000", interval: 1h}}
 services:
@@ -36,11 +36,21 @@ services:
     <<: *server
     environment: {{TEXT: "web-${{WEB}}"}}
     deploy: {{update_config: {{monitor: "${{MONITOR:-0s}}"}}}}
-  admin: {{<<: *server, environment: {{TEXT: "admin-${{ADMIN}}"}}}}
-  migrate: {{image: {clients.IMAGE}, command: "true", depends_on: {{admin: {{condition: service_healthy}}}}}}
-  report:
+  # Like a stock database, it passes its check during its set-up.
+  admin:
+    <<: *server
+    environment: {{TEXT: "admin-${{ADMIN}}", SET_UP: 10}}
+    expose: [8000]
+    healthcheck: {{test: "true", interval: 5m}}
+  migrate:
     image: {clients.IMAGE}
-    command: sleep 1d
+    command: wget -qO- admin:8000
+    depends_on: {{admin: {{condition: service_healthy}}}}
+  worker:
+    image: {clients.IMAGE}
+    restart: always
+    stop_signal: KILL
+    command: sh -c 'sleep ${{LIFE:-1d}}; exit 4'
     depends_on: {{migrate: {{condition: service_completed_successfully}}}}
 """ + PROXY.replace(
     "DEPENDS", "depends_on: {web: {condition: service_healthy}, admin: {condition: service_healthy}}"
@@ -98,6 +108,11 @@ def test_release_that_crashes_late_is_undone(tmp_path):
         # Without any setting, while the next host is updated.
         said = release_and_crash(site, 4, lambda: find_web(site, 3, 4))
         assert "web has exited with code 3 after it was ready" in said
+
+        # A crash loop of a service that stops first.
+        said = site.up("worker", "--watch-for=1m", environment={"LIFE": "8"}).said
+        assert "worker has exited with code 4" in said
+        assert "site is back at release 1" in said
         assert (site.fetch_pages()[0], site.list_errors()) == ("web-1", set())
 
 
