@@ -59,6 +59,13 @@ def list_missing_addresses(wanted: Sequence[Ports]) -> list[str]:
     return [address for address in addresses if _try_port(address, 0, "tcp") == errno.EADDRNOTAVAIL]
 
 
+def exposes_tcp_port(container: Any) -> bool:
+    """Return whether an inspected container declares a TCP port. Compose's `expose` may name no protocol."""
+    return any(
+        port.partition("/")[2] in ("", "tcp") for port in container["Config"].get("ExposedPorts") or ()
+    )
+
+
 def is_listening(project: HostProject, container_id: str) -> bool:
     """Return whether a container takes TCP connections from others."""
     container = project.engine.get(f"/containers/{container_id}/json")

@@ -14,7 +14,7 @@ from overweave.agent.readiness.waiting import Expectation, await_container
 from .frames import BUSY, NEED, NOTE, Failure, send_frame
 from .overrides import override_services
 from .places import compute_fingerprint
-from .ports import is_listening
+from .ports import exposes_tcp_port, is_listening
 from .project import OUTPUT_LINES, HostProject, receive_input, run_program
 
 if TYPE_CHECKING:
@@ -87,8 +87,7 @@ def _start_isolated(project: HostProject, service: str, seconds: float) -> Any:
             raise Failure(f"service {service} has ended before its restore")
         # The stock images of databases first run a server of their own for the set-up, which passes a health
         # check, and does not listen.
-        ports = container["Config"].get("ExposedPorts") or ()
-        if not any(port.endswith("/tcp") for port in ports) or is_listening(project, container_id):
+        if not exposes_tcp_port(container) or is_listening(project, container_id):
             return container
         if time.monotonic() > deadline:
             raise Failure(f"service {service} listens on no port after {seconds:g} s (--timeout)")

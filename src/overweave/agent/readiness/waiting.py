@@ -9,7 +9,7 @@ from overweave.agent.model.needs import AWAITED, JOB, SERVER
 from overweave.agent.project.evidence import hide_secrets, read_last_words
 from overweave.agent.project.frames import BUSY, NOTE, Failure, send_frame
 from overweave.agent.project.places import list_used_keys, observe_data
-from overweave.agent.project.ports import is_listening
+from overweave.agent.project.ports import exposes_tcp_port, is_listening
 from overweave.agent.project.project import OUTPUT_LINES, HostProject
 from overweave.agent.project.state import get_label, get_name, parse_time
 from overweave.agent.runtime.serving import IDLE_POLL_SECONDS, mark_passed
@@ -176,8 +176,7 @@ class _EarlyCheck:
     def _may_count(self, container: Any) -> bool:
         """Return whether a pass would mean that the container is ready. The stock images of databases first
         run a server for their set-up, which passes, and does not listen."""
-        has_ports = any(port.endswith("/tcp") for port in container["Config"].get("ExposedPorts") or ())
-        if has_ports and _measure_age(container) < DEFAULT_SECONDS:
+        if exposes_tcp_port(container) and _measure_age(container) < DEFAULT_SECONDS:
             return _has_settled(container) and is_listening(self._project, container["Id"])
         return _has_settled(container)
 
