@@ -71,7 +71,8 @@ class HostProject:
     """A project's record and files on this host, for one request."""
 
     def __init__(self, name: str) -> None:
-        self.name, self.engine = name, ProjectEngine(ENGINE_SECONDS)
+        self.name = name
+        self.engine: EngineClient = ProjectEngine(ENGINE_SECONDS)
         try:
             self.record = read_record(name) or make_empty_record()
         except ValueError as e:

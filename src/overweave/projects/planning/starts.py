@@ -170,7 +170,7 @@ class StartPlanner:
             for turn, pairs in sorted(turns.items()):
                 if turn:
                     yield Stage("delay", tuple(self._pause(pairs)))
-                    yield from self._revisit(turns[0], lookout)
+                    yield from self._revisit(turns[0], lookout, f"a crash must not reach {pairs[0][0]}")
                 steps: list[Step] = []
                 for host, names in group_by_key(pairs).items():
                     steps += (*copy_files(host, names), self._start(host, names, starts))
@@ -178,19 +178,19 @@ class StartPlanner:
                 yield Stage(" + ".join(dict.fromkeys(name for _, name in pairs)), tuple(steps))
         pairs = [(host, name) for name, host in starts]
         yield Stage("health", tuple(self._await([p for p in pairs if p[1] not in awaited], starts, lookout)))
-        yield from self._revisit(pairs, lookout)
+        yield from self._revisit(pairs, lookout, "a release that has crashed does not count")
 
     def _pause(self, pairs: Iterable[tuple[str, str]]) -> Iterator[Step]:
         for host, names in group_by_key(pairs).items():
             if delay := max(self.bundle.services[name].update.delay for name in names):
                 yield Pause(host, "its `update_config` has a delay", self.bundle.remote, delay)
 
-    def _revisit(self, pairs: Iterable[tuple[str, str]], lookout: Lookout) -> Iterator[Stage]:
+    def _revisit(self, pairs: Iterable[tuple[str, str]], lookout: Lookout, why: str) -> Iterator[Stage]:
         """Yield the stage that looks at the new containers again. A first start has no release to return to,
         and is left to the final check."""
         hosts = [host for host, name in pairs if self._choose_monitor(name) is not None]
         if hosts and self.strategies:
-            step = RevisitServices(hosts[0], "a crash stops the run", self.bundle.remote, lookout)
+            step = RevisitServices(hosts[0], why, self.bundle.remote, lookout)
             yield Stage("watch", (step,))
 
     def _choose_monitor(self, name: str) -> float | None:
