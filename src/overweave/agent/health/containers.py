@@ -59,6 +59,7 @@ class ContainerObserver:
                     age=now - entry["Created"],
                     uptime=max(0, now - seen.started) if is_running else 0,
                     is_frozen=is_running and is_frozen(seen.pid),
+                    lost_network=_find_lost_network(entry) if seen.vitals.is_alive else "",
                 )
             )
         self.inspections = inspections
@@ -94,6 +95,18 @@ class ContainerObserver:
             is_in_containerd = container.get("Driver") == "overlayfs"
             self.engine_folders = [root, *["/var/lib/containerd"] * is_in_containerd]
         return Inspection(status, vitals, state["Pid"], parse_time(state["StartedAt"]))
+
+
+def _find_lost_network(entry: Any) -> str:
+    """Return the network that a listed container was created on, if it has been disconnected; else "".
+
+    Another network may have replaced an external one, and the engine records only the first of several.
+    """
+    first: str = entry.get("HostConfig", {}).get("NetworkMode", "none")
+    present = entry["NetworkSettings"]["Networks"] or {}
+    if first in (*present, "none", "host") or first.startswith("container:"):
+        return ""
+    return first if not present or first.startswith(f"{get_label(entry, 'project')}_") else ""
 
 
 def is_frozen(pid: int) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.health import WRITERS, Ailment
@@ -12,6 +13,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from overweave.agent.project.project import HostProject
+
+SHELL = re.compile(r"(^|[ /])(ba|a|da)?sh$")
 
 
 def list_own_writers(
@@ -38,23 +41,31 @@ def find_second_writers(
         is_own = get_label(entry, "project") == project.name and get_label(entry, "service") in services
         if is_own or not (owned["Source"] and is_within(mount["Source"], owned["Source"])):
             continue
-        is_twin = mount["Destination"] == owned["Destination"] and _have_same_image(entry, owner)
+        is_twin = mount["Destination"] == owned["Destination"] and is_same_server(entry, owner)
         if not _is_intended(project, entry, is_twin=is_twin, is_common=is_host_path(key)):
             name, data = get_name(entry), owned.get("Name") or owned["Source"]
             problem = f"is not alone on its data: {name} can write to {data}, too"
             yield Ailment(WRITERS, True, project.name, get_label(owner, "service"), problem, name)
 
 
-def _have_same_image(one: Any, other: Any) -> bool:
-    """Return whether two containers have the same image, in whichever version."""
+def is_same_server(one: Any, other: Any) -> bool:
+    """Return whether two listed containers run the same program of one image, in whichever version."""
     names = {entry["Image"].rpartition("/")[2].partition(":")[0] for entry in (one, other)}
-    return one["ImageID"] == other["ImageID"] or (len(names) == 1 and names != {"sha256"})
+    has_same_image = one["ImageID"] == other["ImageID"] or (len(names) == 1 and names != {"sha256"})
+    return has_same_image and _name_program(one) == _name_program(other)
+
+
+def _name_program(entry: Any) -> str:
+    """Return a container's command without its options. A shell's script is no option."""
+    command: str = entry.get("Command", "")
+    program = command.partition(" -")[0]
+    return command if SHELL.search(program) else program
 
 
 def _is_intended(project: HostProject, entry: Any, *, is_twin: bool, is_common: bool) -> bool:
     """Return whether a container may share a service's data.
 
-    It ``is_twin`` if it has the service's image and mount, as a second server would. The data ``is_common``
+    It ``is_twin`` if it runs the service's server on the same mount. The data ``is_common``
     if it is a path of the host, which anybody may use.
     """
     if not (container := project.engine.get(f"/containers/{entry['Id']}/json")):
@@ -62,8 +73,8 @@ def _is_intended(project: HostProject, entry: Any, *, is_twin: bool, is_common: 
     settings, own_project = container["HostConfig"], get_label(entry, "project")
     # An image that Compose has built carries the labels of a project, too, but not this one.
     if not (one_off := get_label(entry, "oneoff")):
-        # `docker run --rm` is how people back a volume up.
-        return not is_twin and (is_common or bool(settings.get("AutoRemove")))
+        # People back a volume up with these options.
+        return not is_twin and (is_common or bool(settings.get("AutoRemove") or settings.get("VolumesFrom")))
     if own_project != project.name:
         return is_common or not is_twin
     mounting = {name for place in project.record["placement"]["data"].values() for name, _ in place["mounts"]}

@@ -24,6 +24,7 @@ class Vitals(NamedTuple):
     - ``has_finished``: it has done a short job, and ended by itself.
     - ``is_entrance``: clients call it at its host's address, so no other host can stand in for it.
     - ``is_frozen``: a signal has stopped all its processes.
+    - ``lost_network``: the one that it was created on, if it runs without that.
     - ``exit_code``, ``was_out_of_memory``: how its last run has ended.
     - ``start_error``: why Docker could not start it.
     - ``restarts``: how often Docker has started it again since anybody else did.
@@ -42,6 +43,7 @@ class Vitals(NamedTuple):
     has_finished: bool = False
     is_entrance: bool = False
     is_frozen: bool = False
+    lost_network: str = ""
     exit_code: int = 0
     was_out_of_memory: bool = False
     start_error: str = ""
@@ -76,7 +78,7 @@ class Vitals(NamedTuple):
     @property
     def is_serving(self) -> bool:
         return self.state == "running" and not (
-            self.health == "unhealthy" or self.is_frozen or self.is_looping
+            self.health == "unhealthy" or self.is_frozen or self.lost_network or self.is_looping
         )
 
     @property
@@ -93,7 +95,9 @@ class Vitals(NamedTuple):
 
     def describe_trouble(self) -> str:
         """Return a sentence on a container that is not well, or has crashed."""
-        if self.is_looping:
+        if self.lost_network:
+            trouble = f"is not on its network {self.lost_network}"
+        elif self.is_looping:
             last = f"last {self.describe_exit()} after {self.runs[-1]:.0f} s"
             trouble = f"was restarted {self.restarts} times, and {last}"
         elif self.is_frozen:

@@ -96,7 +96,9 @@ def _advise_on_data(ailment: Ailment, *, has_container: bool) -> str:
 def _advise_on_container(ailment: Ailment, container: Vitals, states: States, now: float) -> str:
     words, name = f"-p {quote(container.project)} {quote(container.service)}", quote(container.name)
     steps = ["give it a higher mem_limit, or its host more memory"] if container.was_out_of_memory else []
-    if ailment.check == CRASHING:
+    if container.lost_network:
+        steps.append(f"`overweave up --force-recreate {words}` connects it again")
+    elif ailment.check == CRASHING:
         steps += filter(None, [advise_on_release(container, find_history(states), now)])
     elif ailment.check == RESTARTED or container.service in find_placement(states)["jobs"]:
         pass

@@ -35,6 +35,7 @@ CASES = {
     "paused": ([WELL._replace(state="paused")], [], "error missing"),
     "unhealthy": ([SICK], [], "error unhealthy"),
     "frozen without a health check": ([WELL._replace(is_frozen=True)], [], "error unhealthy"),
+    "taken off its network": ([WELL._replace(lost_network="shop_default")], [], "error unhealthy"),
     "sick on both hosts": ([SICK], [SICK], "error unhealthy"),
     "a replica here is well": ([SICK, WELL], [], "warning unhealthy"),
     "a replica elsewhere is well": ([KILLED], [WELL], "warning missing"),
