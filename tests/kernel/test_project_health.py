@@ -66,11 +66,21 @@ def test_missing_data_is_red(shop, fault):
         ({"project": ""}, {"Destination": "/other"}, True),
         ({"project": "staging"}, {}, True),
         ({"service": "former"}, {}, True),
+        ({"number": 2}, {}, True),
         ({"project": ""}, {"RW": False}, False),
         ({"project": "backup"}, {"Destination": "/source"}, False),
         ({"is_one_off": True}, {}, False),
     ],
-    ids=["a twin by hand", "a stranger", "staging", "an orphan", "a reader", "a backup project", "run"],
+    ids=[
+        "a twin by hand",
+        "a stranger",
+        "staging",
+        "an orphan",
+        "scaled",
+        "a reader",
+        "a backup project",
+        "run",
+    ],
 )
 def test_second_writer_is_red_unless_somebody_has_asked_for_it(shop, changes, mount, is_red):
     db, engine = shop.start().find(shop.c), shop.c.engine

@@ -171,8 +171,9 @@ def test_project_starts_in_order_and_updates_only_what_changed(hosts_and_backend
 
     shop.on(1, "docker stop shop-api-1")
     shop.on(2, "docker compose -f compose.yaml up -d db")
-    assert list_errors(shop.fab("check", "--json")) == ["placement.missing", "placement.stray"]
-    for number, check in ((1, "placement.missing"), (2, "placement.stray")):
+    assert list_errors(shop.fab("check", "--json")) == ["placement.stray"]
+    # The api on the second host stands in for the stopped one.
+    for number, check in ((1, 'placement.missing",severity="warning'), (2, "placement.stray")):
         wait_for(lambda: check in shop.on(number, "curl -s 127.0.0.1:9789/metrics"), 60, check)  # noqa: B023
     shop.on(2, "docker rm -f shop-db-1")
 
@@ -182,6 +183,16 @@ def test_project_starts_in_order_and_updates_only_what_changed(hosts_and_backend
     with shop.expect_restarts("migrate@1", "api@1", "web@1"):
         assert "keeps what was written there" in shop.up(**SHELL).ok().out
     assert shop.on(1, "cd www; echo *; cat *") == "index.html old seed upload\ntwowritten\n"
+
+    shop.on(2, "echo 'cat /run/secrets/key; echo; exit 3' > start")
+    shop.on(2, "docker update --restart always $(docker compose ps -q api)")
+    shop.on(2, "docker restart $(docker compose ps -q api)")
+    crashing = 'placement.crashing",severity="error'
+    wait_for(lambda: crashing in shop.on(2, "curl -s 127.0.0.1:9789/metrics"), 60, "a crash loop")
+    for task in ("status", "doctor"):
+        judged = shop.fab(task, "--json")
+        (loop,) = (f for f in json.loads(judged.out)["findings"] if f["check"] == "placement.crashing")
+        assert (judged.status, loop["log"][-1], "with code 3" in loop["seen"]) == (1, "[redacted]", True)
 
     shop.fab("down", "--yes").ok()
     assert (shop.list_containers(), shop.on(3, "docker volume ls -q")) == ({}, "shop_data\n")

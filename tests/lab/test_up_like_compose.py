@@ -235,7 +235,7 @@ def test_dependencies_jobs_and_restarts_behave_as_in_compose(hosts):
     )
     twins.write({"compose.yaml": ORDER, ".env": "DB=1\nAPI=1\n"})
     twins.compare(*twins.place(api=2, linked=2, tolerant=2, seed=2))
-    assert "service sick of project order is unhealthy" in twins.last.out
+    assert "service sick of project order is optional, and not healthy" in twins.last.out
     twins.write({".env": "DB=2\nAPI=1\n"})
     restarted, created = dict.fromkeys(("api", "linked"), "restarted"), ("db", "sidecar", "borrower")
     assert twins.compare() == jobs | restarted | dict.fromkeys(created, "created")

@@ -49,6 +49,7 @@ CLAIMS = {
         "open_firewall firewall_opens_only_for_fleet_hosts_and_destroy_restores_rules[docker28]"
     ),
     "starts a healthy new container before it stops the old one": STOCK_NGINX,
+    "[a crash loop, a sick service,": "up project_starts_in_order_and_updates_only_what_changed[26-swarm]",
     "[undoes a release]": STOCK_NGINX,
     "returns to the one before": STOCK_NGINX,
     "[A stock nginx keeps working]": STOCK_NGINX,

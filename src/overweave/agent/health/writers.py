@@ -36,16 +36,24 @@ def find_second_writers(
     place = project.record["placement"]["data"][key]
     if not (own := list_own_writers(project.name, place, writers)):
         return
-    (owner, owned), services = own[0], {service for service, _ in place["mounts"]}
+    owner, owned = min(own, key=lambda writer: writer[0]["Created"])
+    service, services = get_label(owner, "service"), {name for name, _ in place["mounts"]}
+    last = project.record["started"].get(service)
     for entry, mount in writers:
-        is_own = get_label(entry, "project") == project.name and get_label(entry, "service") in services
-        if is_own or not (owned["Source"] and is_within(mount["Source"], owned["Source"])):
+        if entry is owner or not (owned["Source"] and is_within(mount["Source"], owned["Source"])):
             continue
-        is_twin = mount["Destination"] == owned["Destination"] and is_same_server(entry, owner)
-        if not _is_intended(project, entry, is_twin=is_twin, is_common=is_host_path(key)):
+        # An image that Compose has built carries its project's labels, but not that for one-offs.
+        is_own = get_label(entry, "project") == project.name and bool(get_label(entry, "oneoff"))
+        if is_own and get_label(entry, "service") in services:
+            is_replica = (get_label(entry, "service"), get_label(entry, "oneoff")) == (service, "False")
+            is_intended = not (is_replica and last and last.get("replicas") == 1)
+        else:
+            is_twin = mount["Destination"] == owned["Destination"] and is_same_server(entry, owner)
+            is_intended = _is_intended(project, entry, is_twin=is_twin, is_common=is_host_path(key))
+        if not is_intended:
             name, data = get_name(entry), owned.get("Name") or owned["Source"]
             problem = f"is not alone on its data: {name} can write to {data}, too"
-            yield Ailment(WRITERS, True, project.name, get_label(owner, "service"), problem, name)
+            yield Ailment(WRITERS, True, project.name, service, problem, name)
 
 
 def is_same_server(one: Any, other: Any) -> bool:
@@ -71,7 +79,6 @@ def _is_intended(project: HostProject, entry: Any, *, is_twin: bool, is_common: 
     if not (container := project.engine.get(f"/containers/{entry['Id']}/json")):
         return True
     settings, own_project = container["HostConfig"], get_label(entry, "project")
-    # An image that Compose has built carries the labels of a project, too, but not this one.
     if not (one_off := get_label(entry, "oneoff")):
         # People back a volume up with these options.
         return not is_twin and (is_common or bool(settings.get("AutoRemove") or settings.get("VolumesFrom")))

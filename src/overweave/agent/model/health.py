@@ -5,12 +5,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .placement import Placement, ProjectRecord, StartOutcome
 from .vitals import UNKNOWN_CODE, Vitals
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Container, Iterator, Mapping, Sequence
-
-    from .placement import Placement, ProjectRecord
 
 NOT_RUNNING, MISPLACED, UNHEALTHY = "placement.missing", "placement.stray", "placement.unhealthy"
 CRASHING, RESTARTED, UNFINISHED = "placement.crashing", "placement.restarted", "placement.unfinished"
@@ -125,7 +124,8 @@ def judge_project(
             # If the project was started under other names for the hosts, any of them may be meant.
             others = serving.keys() & hosts if host in serving else serving
             has_stand_in = bool(hosts[1:]) and any(key in serving[other] for other in others)
-            yield from _judge_server(project, service, own, has_stand_in=has_stand_in)
+            last: StartOutcome = record["started"].get(service) or StartOutcome()
+            yield from _judge_server(project, service, own, last, has_stand_in=has_stand_in)
     yield from (ailment for ailment in health.data if ailment.project == project)
 
 
@@ -141,11 +141,14 @@ def _blame(container: Vitals, check: str, problem: str, *, is_error: bool) -> Ai
 
 
 def _judge_server(
-    project: str, service: str, own: Sequence[Vitals], *, has_stand_in: bool
+    project: str, service: str, own: Sequence[Vitals], last: StartOutcome, *, has_stand_in: bool
 ) -> Iterator[Ailment]:
-    is_served = has_stand_in or any(container.is_well for container in own)
+    well, wanted = sum(container.is_well for container in own), last.get("replicas", 0)
+    is_served = has_stand_in or well > 0
     if not own:
         yield Ailment(NOT_RUNNING, not is_served, project, service, "is placed here, and does not run")
+    elif len(own) < wanted:
+        yield Ailment(NOT_RUNNING, False, project, service, f"has {len(own)} of its {wanted} containers")
     for container in own:
         check = UNHEALTHY if container.state == "running" else NOT_RUNNING
         if container.is_looping:
@@ -154,8 +157,12 @@ def _judge_server(
         elif container.is_well:
             if container.has_crashed:
                 yield _blame(container, RESTARTED, "has crashed", is_error=False)
+        elif check == NOT_RUNNING and well >= wanted > 0:
+            continue  # Somebody has added it by hand, and stopped it again.
         elif is_served:
             yield _blame(container, check, "has a sick replica", is_error=False)
+        elif check == UNHEALTHY and last.get("was_passed_over"):
+            yield _blame(container, check, "is optional, and not healthy", is_error=False)
         elif check == UNHEALTHY:
             yield _blame(container, check, "has no healthy container", is_error=True)
         else:

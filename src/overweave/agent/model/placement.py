@@ -101,7 +101,15 @@ class Placement(TypedDict):
     abandoned: dict[str, list[str]]
 
 
-class Started(TypedDict):
+class StartOutcome(TypedDict, total=False):
+    """How the wait for a service has ended: with so many ``replicas``, or it ``was_passed_over`` because it
+    is optional. Earlier builds wrote neither."""
+
+    replicas: int
+    was_passed_over: bool
+
+
+class Started(StartOutcome):
     """What a service was last started with.
 
     - ``settings``: a digest of what Compose compares by itself.

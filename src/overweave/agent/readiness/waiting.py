@@ -72,7 +72,8 @@ def await_services(
     time that these have run counts.
     """
     services, sightings = set(expectations), []
-    for entry in project.list_entries(expectations):
+    entries = project.list_entries(expectations)
+    for entry in entries:
         service, is_new = get_label(entry, "service"), entry["Id"] not in former
         expectation = Expectation(*expectations[service])
         try:
@@ -90,8 +91,11 @@ def await_services(
                 # It may have crashed while the wait was for another.
                 sighting["restarts"] = 0
             sightings.append(sighting)
-    for service in services:
-        project.record["started"][service]["is_ready"] = True
+    for service in expectations:
+        last = project.record["started"][service]
+        last["is_ready"] = last["is_ready"] or service in services
+        last["was_passed_over"] = service not in services
+        last["replicas"] = sum(get_label(entry, "service") == service for entry in entries)
     observe_data(project, keys := list_used_keys(project, services), has_run=True)
     for key in keys:
         project.record["details"].get(key, {}).pop("seal", None)

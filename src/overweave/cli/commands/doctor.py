@@ -46,6 +46,7 @@ def doctor(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
 
     Finds a split gossip, engines that the store does not know, stale endpoints, addresses that two containers
     have, FDB and neighbour entries that are missing or wrong, and VXLAN interfaces that a killed engine left.
+    Judges the services, data and disks of the projects, too.
     Read-only. Probes the paths between hosts only if they have lost each other. Exit code 1 if something is
     wrong; `overweave repair` fixes what has a known cause.
 

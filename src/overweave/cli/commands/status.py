@@ -34,8 +34,8 @@ def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
     Show engines, swarm or store, gossip and networks.
 
     Ends with a verdict. Exit code 1 if something is down: an engine, a node, the store, the leader, a peer
-    of the tunnel or a monitor; if a host lacks a network; or if an address pool is full. Sends no packets
-    between containers: `overweave validate-overlay` does.
+    of the tunnel or a monitor; if a host lacks a network; if an address pool is full; or if a project has an
+    error. Sends no packets between containers: `overweave validate-overlay` does.
 
     Example: overweave status -H host1,host2
     """

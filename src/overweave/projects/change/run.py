@@ -187,7 +187,7 @@ def _check_result(
     verdict = check_projects(
         session,
         names,
-        lambda: [*check_placements(session, names, ignored), *warnings],
+        lambda: [*check_placements(session, names, ignored, is_patient=True), *warnings],
         # A deployment may have installed Python since they started.
         None if networks.plan else agents,
     )

@@ -12,8 +12,8 @@ LOOPING = WELL._replace(restarts=3, runs=[17, 17, 17], exit_code=1, uptime=6)
 MB, GB = 10**6, 10**9
 
 
-def make_record(**placement):
-    record = make_empty_record() | {"host": "a"}
+def make_record(last=None, **placement):
+    record = make_empty_record() | {"host": "a", "started": {"web": last} if last else {}}
     record["placement"] |= {"services": {"web": ["a", "b"]}, **placement}
     return record
 
@@ -60,6 +60,15 @@ CASES = {
 @pytest.mark.parametrize(("here", "elsewhere", "expected"), CASES.values(), ids=CASES)
 def test_service_is_red_without_a_healthy_container_or_in_a_crash_loop(here, elsewhere, expected):
     assert summarize(judge(here, elsewhere)) == expected
+
+
+def test_replicas_are_counted_against_those_that_up_has_started():
+    assert summarize(judge([WELL], last={"replicas": 2})) == "warning missing"
+    assert not judge([WELL, KILLED], last={"replicas": 1})
+
+
+def test_optional_service_that_up_went_on_without_is_a_warning():
+    assert summarize(judge([SICK], last={"was_passed_over": True})) == "warning unhealthy"
 
 
 def test_container_on_a_host_outside_the_placement_stands_in_for_nobody():

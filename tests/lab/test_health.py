@@ -1,0 +1,73 @@
+"""The rule for projects on hosts without a monitor, where nobody has watched what happened."""
+
+import json
+import re
+import shlex
+
+import pytest
+from tests.lab.marks import CURRENT
+from tests.lab.projects import SERVER, Project, create_project_bed
+
+from overweave.lab.waiting import wait_for
+
+pytestmark = pytest.mark.lab
+
+SHOP = (
+    SERVER
+    + """\
+services:
+  db: {<<: *server, volumes: ["data:/www"]}
+  worker:
+    <<: *server
+    restart: unless-stopped
+    environment: [VERSION]
+    command: sh -c 'until [ -e /job ]; do sleep 1; done; sleep 8; echo bad job; exit 3'
+volumes: {data: }
+"""
+)
+DISPLACE_EVENTS = "curl -sXPOST --unix-socket /run/docker.sock 'http://d/images/%s/tag?repo=busy&n=[1-300]'"
+
+
+def ask(shop, task, *words):
+    return shop.type(task, *shop.hosts, *words)
+
+
+def cure_only_error(shop):
+    """Type the first command in the fix of the only error, and return that finding."""
+    (finding,) = (
+        f for f in json.loads(ask(shop, "doctor", "--json").out)["findings"] if f["severity"] == "error"
+    )
+    program, task, *words = shlex.split(command := re.findall("`(.*?)`", finding["fix"])[0])
+    if program == "overweave":
+        ask(shop, task, "--yes", *words).ok()
+    else:
+        shop.on(2, command)
+    ask(shop, "status").ok()
+    return finding
+
+
+def test_forgotten_crashes_a_lost_network_and_a_second_database_are_red_and_their_fixes_work(tmp_path):
+    with create_project_bed(CURRENT, tmp_path) as bed:
+        shop = Project(bed, "shop")
+        for version in (1, 2):
+            shop.write({"compose.yaml": SHOP, ".env": f"VERSION={version}"})
+            shop.up(*shop.place(db=2, worker=2)).ok()
+        worker = shop.on(2, "docker compose ps -q worker").strip()
+        shop.on(2, f"docker exec {worker} touch /job")
+        restarts = f"docker inspect -f '{{{{.RestartCount}}}}' {worker}"
+        wait_for(lambda: int(shop.on(2, restarts)) >= 3, 120, "three crashes")
+        shop.on(2, DISPLACE_EVENTS % bed.image)
+        assert int(shop.on(2, f"journalctl -u docker | grep {worker} | grep -c /tasks/delete")) >= 3
+        assert re.search(r"\d+ restarts, KEEPS CRASHING", ask(shop, "ps").ok().out)
+        repaired = ask(shop, "repair")
+        print(repaired.out)
+        assert (repaired.status, "log: bad job" in repaired.out) == (1, True)
+        loop = cure_only_error(shop)
+        assert "exited with code 3" in loop["seen"]
+        assert "since release 2: `overweave rollback -p shop`" in loop["fix"]
+
+        shop.on(2, "docker network disconnect shop_default $(docker compose ps -q worker)")
+        assert "is not on its network shop_default" in cure_only_error(shop)["seen"]
+
+        shop.on(2, "docker compose up -d --no-recreate --scale db=2 db")
+        assert "shop-db-2 can write to shop_data" in cure_only_error(shop)["seen"]
