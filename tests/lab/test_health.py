@@ -8,6 +8,7 @@ import pytest
 from tests.lab.marks import CURRENT
 from tests.lab.projects import SERVER, Project, create_project_bed
 
+from overweave.agent.health.crashes import EXIT_MESSAGE
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
@@ -57,7 +58,7 @@ def test_forgotten_crashes_a_lost_network_and_a_second_database_are_red_and_thei
         restarts = f"docker inspect -f '{{{{.RestartCount}}}}' {worker}"
         wait_for(lambda: int(shop.on(2, restarts)) >= 3, 120, "three crashes")
         shop.on(2, DISPLACE_EVENTS % bed.image)
-        assert int(shop.on(2, f"journalctl -u docker | grep {worker} | grep -c /tasks/delete")) >= 3
+        assert int(shop.on(2, f"journalctl -u containerd | grep {worker} | grep -c '{EXIT_MESSAGE}'")) >= 3
         assert re.search(r"\d+ restarts, KEEPS CRASHING", ask(shop, "ps").ok().out)
         repaired = ask(shop, "repair")
         print(repaired.out)

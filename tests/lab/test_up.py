@@ -190,7 +190,7 @@ def test_project_starts_in_order_and_updates_only_what_changed(hosts_and_backend
     crashing = 'placement.crashing",severity="error'
     wait_for(lambda: crashing in shop.on(2, "curl -s 127.0.0.1:9789/metrics"), 60, "a crash loop")
     for task in ("status", "doctor"):
-        judged = shop.fab(task, "--json")
+        judged = shop.type(task, "--json")
         (loop,) = (f for f in json.loads(judged.out)["findings"] if f["check"] == "placement.crashing")
         assert (judged.status, loop["log"][-1], "with code 3" in loop["seen"]) == (1, "[redacted]", True)
 

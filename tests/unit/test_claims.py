@@ -33,7 +33,7 @@ CLAIMS = {
     "follows a packet to the hop that drops it": (
         "root_cause all_diagnostic_commands_blame_the_firewall_rule_that_drops_vxlan[docker28]"
     ),
-    "can repeat the probes for Prometheus": (
+    "can repeat all that for Prometheus": (
         "monitor monitor_service_stays_correct_through_install_host_changes_repair_and_removal[docker28]"
     ),
     "`overweave watch`": "watch watch_shows_failure_and_recovery_in_terminal_and_in_history[docker28]",

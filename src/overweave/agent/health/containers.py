@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from overweave.agent.runtime.engine import EngineClient
 
-PASSING_TIME = re.compile(r"(\d+|About an?) (minute|hour|day|week|month|year)s?")
+PASSING_TIME = re.compile(r"(\d{1,4}|About an?) (minute|hour|day|week|month|year)s?")
 """In a container's status. Without it, the status changes only if something has happened."""
 STOPPED_STATES = (b"T", b"Z")
 

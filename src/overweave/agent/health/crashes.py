@@ -2,7 +2,7 @@
 
 Once Docker has restarted a container, it shows only the number of restarts. The rest is in its last 256
 events, which health checks displace within a minute. So a monitor keeps notes, which the tasks read, too.
-Without either, the engine's journal still has the time of each exit.
+Without either, containerd's journal still has the time of each exit.
 """
 
 from __future__ import annotations
@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 NOTES_FILE = "/run/overweave-monitor/crashes.json"
 MAX_JOURNAL_LINES = 2000
+EXIT_MESSAGE = '"shim disconnected"'
+"""containerd logs this at each exit. Docker's own line is often missing."""
 
 
 class Exit(NamedTuple):
@@ -129,7 +131,7 @@ def estimate_runs(exits: Sequence[Exit], times: Sequence[float], average: float)
 def _read_exit_times(key: str) -> list[float]:
     options = ("--quiet", f"--lines={MAX_JOURNAL_LINES}", "--output=short-unix")
     try:
-        lines = run_command("journalctl", "--unit=docker.service", *options).splitlines()
-        return [float(line.split()[0]) for line in lines if key in line and "/tasks/delete" in line]
+        lines = run_command("journalctl", "--unit=containerd.service", *options).splitlines()
+        return [float(line.split()[0]) for line in lines if key in line and EXIT_MESSAGE in line]
     except (OSError, ValueError):
         return []

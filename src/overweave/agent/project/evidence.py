@@ -22,8 +22,9 @@ NAMED_SECRET = re.compile(
     re.IGNORECASE,
 )
 SECRET_OPTION = re.compile(r"(--[\w-]{0,30}(?:pass|password|secret|token|key|auth)[ =])(\S{3,})")
-PLAIN_VALUE = re.compile(r"(/[a-z0-9_.:-]*)+|[\d.]+\.[\d.:]+")
+PLAIN_VALUE = re.compile(r"/[a-z0-9_.:/-]{0,500}|\d{1,4}\.[\d.:]{1,40}")
 """Paths, addresses and versions, without which an error is hard to understand."""
+PLAIN_NAME_ENDS = ("USER", "HOST", "_DB", "_DATABASE", "_NAME")
 
 
 def read_last_words(container: Any, lines: int) -> str:
@@ -54,7 +55,8 @@ def _collect_secrets(container: Any) -> set[str]:
     shipped = {name: value.strip("'\"") for name, _, value in (line.partition("=") for line in assignments)}
     secrets: set[str] = set()
     for variables in (environment, shipped):
-        secrets |= {value for value in pick_secrets(variables) if not PLAIN_VALUE.fullmatch(value)}
+        doubtful = {name: value for name, value in variables.items() if not name.endswith(PLAIN_NAME_ENDS)}
+        secrets |= {value for value in pick_secrets(doubtful) if not PLAIN_VALUE.fullmatch(value)}
         secrets |= pick_secrets(variables, by_name=True)
     for mount in container["Mounts"] or ():
         content = _read_small_file(mount["Source"]).strip()

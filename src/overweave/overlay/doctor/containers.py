@@ -91,13 +91,16 @@ def check_detached_containers(live: Live, places: Places) -> Iterator[Fault]:
     """Report running containers that have lost one of the fleet's networks.
 
     When an engine leaves its swarm, its running containers lose the swarm's networks. They don't get them
-    back when the engine joins again, nor when they restart (20.10).
+    back when the engine joins again, nor when they restart (20.10). The rule for projects reports those of
+    `up`, with a fix that keeps their names and addresses.
     """
     names = {network.name for network in list_networks(live.facts)}
     for host, engine in live.facts.engines.items():
         for container in list_user_containers(engine):
             fact = engine.container(container)
-            if fact and (name := fact.mode) in names and engine.network(name) and not fact.networks:
+            if not fact or fact.labels.get(PROJECT_LABEL) in live.facts.hosts[host].projects.records:
+                continue
+            if (name := fact.mode) in names and engine.network(name) and not fact.networks:
                 message = f"{container} runs without its network {name}: the host has left the swarm since"
                 fix = f"`docker network connect {name} {container}` there, with --ip and --alias as they were"
                 yield Fault(error("containers.unplugged", message, fix=fix, host=host))

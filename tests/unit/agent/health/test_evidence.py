@@ -11,6 +11,7 @@ def container(tmp_path):
     (tmp_path / "nginx.conf").write_text("listen 80;\nproxy_pass web;\n")
     (tmp_path / ".env").write_text("SIGNING='from-the-shell'\n")
     variables = ["DB_PASSWORD=pw1", "DB=postgres://app:p%40ss@db/x", "HOOK=T0AB12CD", "PGDATA=/var/lib/pg"]
+    variables.append("POSTGRES_USER=postgres")
     mounts = {"key": "/run/secrets/key", "nginx.conf": "/etc/nginx.conf", ".": "/data"}
     return {
         "Config": {
@@ -39,5 +40,5 @@ def test_unknown_secret_is_hidden_by_its_surroundings(container, line):
 
 
 def test_paths_and_configuration_stay_readable(container):
-    text = "password authentication failed; /var/lib/pg is full; bad line: proxy_pass web;"
+    text = "password authentication failed for postgres; /var/lib/pg is full; bad line: proxy_pass web;"
     assert hide_secrets(text, container) == text
