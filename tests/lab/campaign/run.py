@@ -189,6 +189,11 @@ def format_outcome_row(outcome: Outcome) -> tuple[str, ...]:
     )
 
 
+def align_columns(rows: Sequence[Sequence[str]]) -> list[str]:
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return ["  ".join(map(str.ljust, cells, widths)).rstrip() for cells in rows]
+
+
 def format_outcome_table(outcomes: Sequence[Outcome]) -> str:
     head = ("change", "kind", "where", "really broken", "verdict", "check", "cause named", "fix", "s")
     rows = [
@@ -197,13 +202,12 @@ def format_outcome_table(outcomes: Sequence[Outcome]) -> str:
             format_outcome_row, sorted(outcomes, key=lambda outcome: (not outcome.broken, outcome.fault.kind))
         ),
     ]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     broke = [outcome for outcome in outcomes if outcome.broken]
     named = Counter(outcome.named for outcome in broke)
     wrong = [outcome for outcome in outcomes if not outcome.right]
     return "\n".join(
         (
-            *("  ".join(map(str.ljust, cells, widths)).rstrip() for cells in rows),
+            *align_columns(rows),
             f"{len(broke)} changes broke something, {len(outcomes) - len(broke)} nothing",
             f"false green: {sum(not outcome.red for outcome in wrong)}, "
             f"false red: {sum(outcome.red for outcome in wrong)}",

@@ -1,0 +1,160 @@
+"""The shop on three hosts: how it starts, what a visitor gets from it, and what the monitors say."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+from benchmarks import stock_image
+from tests.lab.bed import Bed
+from tests.lab.campaign.site import map_hosts
+from tests.lab.outcome import CommandOutcome
+from tests.lab.projects import Project
+
+from overweave.core.errors import DeadlineExceeded
+from overweave.lab.waiting import wait_for
+
+PASSWORD = "tangerine-4711"
+PLACES = {"nginx": 1, "migrate": 1, "web": 12, "worker": 2, "db": 3}
+ASKING_TASKS = {"up", "rollback", "drain", "restart", "stop", "down", "repair", "deploy-overlay"}
+FUNCTIONS = """\
+of() { docker ps -aq -f label=com.docker.compose.service=$1 -f label=com.docker.compose.oneoff=False; }
+pid() { docker inspect -f '{{.State.Pid}}' $(of $1) | grep -vx 0; }
+signal() { kill -$1 $(docker top $(of $2) -o pid | tail -n +2); }
+sql() { docker exec $(of db) psql -h 127.0.0.1 -U postgres -Atc "$1"; }
+fill() {
+    [ $(stat -fc %T $1) = tmpfs ] || exit 1
+    fallocate -l $(($(df -k --output=avail $1 | tail -1) - ${2:-1} * 1024))K $1/filler
+    [ -n "$2" ] || head -c 4M /dev/zero >> $1/filler || :
+}
+"""
+"""What the scripts on hosts can call. `fill FOLDER [MEGABYTES]` leaves that much free, and refuses all but
+the small file systems of `mount_small_disks`."""
+VISIT = """\
+number=$(curl -fsm 5 -d '' $0/order) || { echo request; exit; }
+end=$(($(date +%s) + 6))
+until [ "$(curl -fsm 5 $0/$number)" = True ]; do
+    [ $(date +%s) -lt $end ] || { echo job; exit; }
+    sleep 0.5
+done
+"""
+SAMPLES = "/run/samples"
+SAMPLER = f"""\
+while sleep 1; do
+    echo $(curl -sm 10 127.0.0.1:9789/metrics | grep -E '^overweave_(healthy|probe_failed|round_timestamp)')
+done >> {SAMPLES}
+"""
+
+
+def holds_within(condition: Callable[[], bool], seconds: float) -> bool:
+    try:
+        wait_for(condition, seconds, "a condition")
+    except DeadlineExceeded:
+        return False
+    return True
+
+
+class Shop(Project):
+    def __init__(self, bed: Bed) -> None:
+        super().__init__(bed, "shop")
+        self.variables = {"PASSWORD": PASSWORD, "WEB": "1", "WORKER": "1"}
+
+    def mount_small_disks(self) -> None:
+        """Give the database, the receipts and the worker's Docker file systems that can safely be filled."""
+        for number, name in ((3, "data"), (2, "receipts")):
+            self.on(
+                number,
+                f"mkdir -pm 1777 /mnt/device /mnt/{name}; "
+                f"mount -t tmpfs -o size=600m,nr_inodes=5000 disk /mnt/device; "
+                f"mount --bind /mnt/device /mnt/{name}",
+            )
+            self.variables[name.upper()] = f"/mnt/{name}"
+        self.on(
+            2,
+            f"docker save {self.bed.image} > /root/image.tar; systemctl stop docker docker.socket; "
+            "mount -t tmpfs -o size=1500m disk /var/lib/docker; "
+            "systemctl start docker; docker load < /root/image.tar",
+        )
+
+    def start(self, backend: str) -> None:
+        archive = stock_image.ensure_archive().read_bytes()
+
+        def prepare(name: str) -> None:
+            assert self.bed.lab.host(name).run(("docker", "load"), stdin=archive, timeout=600).ok
+            script = f"echo {shlex.quote(SAMPLER)} > /run/sampler; systemd-run sh /run/sampler"
+            self.bed.do(name, script)
+
+        map_hosts(prepare, (host.name for host in self.bed.hosts))
+        shutil.copytree(Path(__file__).with_name("shop"), self.folder)
+        self.set_variables()
+        self.up(f"--backend={backend}", "--monitor", *self.place(**PLACES)).ok()
+        assert holds_within(self.works, 60), self.enter("logs --tail 20").out
+        monitors = Monitors(self.bed)
+        assert holds_within(monitors.are_green, 90), monitors.list_alarms()
+
+    def set_variables(self, **values: str) -> None:
+        self.variables |= values
+        self.write({".env": "".join(f"{name}={value}\n" for name, value in self.variables.items())})
+
+    def run_script(self, number: int, script: str) -> str:
+        return self.on(number, FUNCTIONS + script)
+
+    def enter(self, command: str) -> CommandOutcome:
+        """Type an `overweave` command in the project's folder, with the hosts, and agree to its question."""
+        task, *words = shlex.split(command)
+        hosts = () if "-H" in words else self.hosts
+        consent = ("--yes",) if task in ASKING_TASKS and "--yes" not in words else ()
+        return self.type(task, *hosts, *consent, *words, seconds=240)
+
+    def ask(self, command: str) -> CommandOutcome:
+        """Run a command that needs no files of the project."""
+        return self.bed.run(*command.split(), *self.hosts)
+
+    def visit(self) -> str:
+        """Order something from another host, and return what fails: "request", "job", or "" for nothing."""
+        front, _, visitor = self.bed.hosts
+        return self.bed.do(visitor.name, f"sh -c {shlex.quote(VISIT)} {front.address}:8080").strip()
+
+    def works(self) -> bool:
+        return not self.visit()
+
+
+class Monitors:
+    """The monitors' metrics, second by second, since this object was made."""
+
+    def __init__(self, bed: Bed) -> None:
+        self._files = {host.name: Path(f"/proc/{host.pid}/root{SAMPLES}") for host in bed.hosts}
+        self._starts = {host: file.stat().st_size for host, file in self._files.items()}
+
+    def read_samples(self) -> dict[str, list[str]]:
+        return {
+            host: file.read_bytes()[self._starts[host] :].decode().split("\n")[:-1]
+            for host, file in self._files.items()
+        }
+
+    def are_green(self) -> bool:
+        return all(samples and _is_green(samples[-1]) for samples in self.read_samples().values())
+
+    def list_alarms(self) -> list[str]:
+        """Return each host and check that has been red."""
+        return sorted(
+            {
+                f"{host}:{check}"
+                for host, samples in self.read_samples().items()
+                for sample in samples
+                if not _is_green(sample)
+                for check in re.findall('check="([^"]*)"', sample) or ["unhealthy" if sample else "silent"]
+            }
+        )
+
+    def count_rounds(self) -> int:
+        """Return how many rounds the slowest monitor has ended."""
+        texts = map(" ".join, self.read_samples().values())
+        return min(len({*re.findall(r"round_timestamp\S* (\S+)", text)}) for text in texts) - 1
+
+
+def _is_green(sample: str) -> bool:
+    return bool(re.search(r"overweave_healthy\S* 1\b", sample))
