@@ -159,7 +159,7 @@ DISKS = (
     Event(
         "receipts' disk read-only",
         [on(2, "mount -o remount,ro /mnt/device")],
-        by_hand=[on(2, "mount -o remount,rw /mnt/device")],
+        undo=[on(2, "mount -o remount,rw /mnt/device")],
     ),
     Event(
         "database starts without its disk",
