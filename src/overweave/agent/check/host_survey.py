@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from overweave.agent.linux.listeners import list_tcp_listeners
 from overweave.agent.model.addresses import HOLD_LABEL
 from overweave.agent.model.records import PROBE_LABEL, RESERVED_ADDRESSES, SWARM_TASK_LABEL, is_ip
-from overweave.agent.runtime.engine import EngineClient, EngineError
+from overweave.agent.runtime.engine import EngineClient, EngineError, shorten_start_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
@@ -140,7 +140,10 @@ class HostSurveyor:
             attached = (entry.get("NetworkSettings") or {}).get("Networks") or ()
             is_ours = networks.intersection((mode, *attached)) or mode.partition("container:")[2] in running
             if SWARM_ERROR.search(error) or (is_ours and NETWORK_ERROR.search(error)):
-                yield min(entry["Names"], key=lambda name: name.count("/")).lstrip("/"), error[:300]
+                yield (
+                    min(entry["Names"], key=lambda name: name.count("/")).lstrip("/"),
+                    shorten_start_error(error),
+                )
 
     def _count_pool_usage(self, networks: Mapping[str, Any]) -> Iterator[PoolUse]:
         """Yield the used and total IPv4 addresses of each network that is small enough to count."""

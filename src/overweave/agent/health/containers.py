@@ -9,13 +9,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.model.vitals import Vitals
 from overweave.agent.project.state import get_label, get_name, has_finished, has_volume, parse_time
+from overweave.agent.runtime.engine import EngineClient, shorten_start_error
 
 from .crashes import CrashLog
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-
-    from overweave.agent.runtime.engine import EngineClient
 
 PASSING_TIME = re.compile(r"(\d{1,4}|About an?) (minute|hour|day|week|month|year)s?")
 """In a container's status. Without it, the status changes only if something has happened."""
@@ -82,7 +81,7 @@ class ContainerObserver:
             is_entrance=bool(settings.get("PortBindings")) or settings["NetworkMode"] == "host",
             exit_code=state["ExitCode"],
             was_out_of_memory=bool(state.get("OOMKilled")),
-            start_error=state["Error"][:300],
+            start_error=shorten_start_error(state["Error"]),
             restarts=container["RestartCount"],
         )
         if vitals.is_alive:

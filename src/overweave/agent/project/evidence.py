@@ -24,7 +24,7 @@ NAMED_SECRET = re.compile(
 SECRET_OPTION = re.compile(r"(--[\w-]{0,30}(?:pass|password|secret|token|key|auth)[ =])(\S{3,})")
 PLAIN_VALUE = re.compile(r"/[a-z0-9_.:/-]{0,500}|\d{1,4}\.[\d.:]{1,40}")
 """Paths, addresses and versions, without which an error is hard to understand."""
-PLAIN_NAME_ENDS = ("USER", "HOST", "_DB", "_DATABASE", "_NAME")
+PLAIN_NAME_ENDS = ("USER", "HOST", "_DB", "DATABASE", "_NAME")
 
 
 def read_last_words(container: Any, lines: int) -> str:

@@ -100,6 +100,8 @@ def has_finished(container: Any) -> bool:
     """Tell a job from a server that was stopped, which exits with 0, too."""
     if not container or (container["State"].get("Health") and container["HostConfig"].get("PortBindings")):
         return False
+    if container["HostConfig"].get("RestartPolicy", {}).get("Name") in ("always", "unless-stopped"):
+        return False
     started, ended = (parse_time(container["State"][key]) for key in ("StartedAt", "FinishedAt"))
     try:
         # The API does not have this field.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import socket
 from typing import TYPE_CHECKING, Any
 
@@ -96,6 +97,12 @@ class EngineClient:
         if stream:
             with contextlib.suppress(OSError):
                 stream.close()
+
+
+def shorten_start_error(error: str) -> str:
+    """Return the error of a container's failed start in 300 characters. Its reason is at the end."""
+    error = re.sub(r"([0-9a-f]{12})[0-9a-f]{52}", r"\1", error)
+    return error if len(error) <= 300 else f"...{error[-297:]}"
 
 
 def _would_activate_engine() -> bool:

@@ -22,7 +22,7 @@ from overweave.agent.model.records import (
     Result,
 )
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
-from overweave.core.findings import Finding, error
+from overweave.core.findings import Finding, Severity, error
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.parallel import start_in_background
 from overweave.core.protocols import Activity
@@ -79,6 +79,9 @@ def run_check(session: Session, known: Sequence[Finding] = ()) -> CheckVerdict:
     )
     proofs, proof_findings = _prove_networks(session, live.facts, found)
     found += proof_findings
+    # The rule for projects has the better fix for a container of theirs that can't start.
+    judged = {(f.host, name) for f in known if f.severity is Severity.ERROR for name in f.containers}
+    notes = [f for f in notes if f.check != NOT_STARTED or (f.host, f.containers[0]) not in judged]
     findings, accepted = apply_accept_rules(
         session.fleet.check.accept, sorted((*known, *found, *notes), key=rank_finding), probed.results
     )

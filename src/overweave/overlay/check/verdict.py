@@ -135,7 +135,9 @@ def iter_probe_findings(probed: ProbeOutcome, rules: Mapping[tuple[str, int], st
         name = to_safe_line(result.source)
         message = f"{name} should be running, and failed to start: {to_safe_line(result.problem, 300)}"
         fix = f"remove that cause, then `docker start {shlex.quote(name)}` there"
-        yield error(NOT_STARTED, message, fix=fix, host=result.source_host)
+        yield replace(
+            error(NOT_STARTED, message, fix=fix, host=result.source_host), containers=(result.source,)
+        )
     for result in (r for r in probed.results if r.check == CONNTRACK_FULL and r.state == FAILED):
         yield error(
             CONNTRACK_FULL,

@@ -65,7 +65,8 @@ def _advise(ailment: Ailment, host: str, states: States, container: Vitals | Non
         strays = " ".join(quote(found.name) for found in states[host].list_containers(ailment.service))
         return f"`docker rm -f {strays}` there, which keeps its volumes"
     if ailment.check == WRITERS:
-        return f"`docker stop {quote(ailment.container)}` there; if it only reads, mount the data with :ro"
+        # A server that shuts down in order would write its state over the other's.
+        return f"`docker kill {quote(ailment.container)}` there; if it only reads, mount the data with :ro"
     if ailment.check == LOST_DATA:
         return _advise_on_data(ailment, has_container=bool(states[host].list_containers(ailment.service)))
     if advice := _advise_on_change(ailment.project, ailment.service, states):

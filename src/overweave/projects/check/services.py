@@ -63,17 +63,24 @@ def judge_services(
 
 
 def _iter_ailments(projects: Mapping[str, States], ignored: Ignored) -> Iterator[tuple[str, Ailment, States]]:
-    """Yield each ailment with its host and its project's states. Disks come first: they explain the rest."""
+    """Yield each ailment with its host and its project's states. Causes come first: the disks, and then
+    the services in the order of their start."""
     hosts = next(iter(projects.values()), {})
     for host, state in hosts.items():
         yield from ((host, ailment, hosts) for ailment in judge_disks(state.health.disks))
     serving = {host: state.health.serving for host, state in hosts.items()}
     for name, states in projects.items():
         placement = find_placement(states)
-        for host, state in states.items():
-            record = state.record | {"placement": placement, "host": host}
-            for ailment in judge_project(name, record, state.health, serving):
-                is_meant = ailment.check == NOT_RUNNING and (name, ailment.service) in ignored
+        by_service = group_by_key(
+            (ailment.service, (host, ailment))
+            for host, state in states.items()
+            for ailment in judge_project(
+                name, state.record | {"placement": placement, "host": host}, state.health, serving
+            )
+        )
+        for service in dict.fromkeys((*placement["services"], *by_service)):
+            for host, ailment in by_service.get(service, ()):
+                is_meant = ailment.check == NOT_RUNNING and (name, service) in ignored
                 yield host, ailment._replace(is_error=ailment.is_error and not is_meant), states
 
 

@@ -96,6 +96,7 @@ STOPS = (
     Event(
         "worker without a restart policy exits with 0",
         [on(2, "docker update --restart no $(of worker)"), order("quit")],
+        limit="in its first ten minutes, it looks like a job that has finished",
         by_hand=[DELETE_ORDERS, on(2, "docker update --restart unless-stopped $(of worker)")],
         undo=[restart(2, "worker")],
     ),

@@ -6,6 +6,7 @@ import subprocess
 
 from overweave.agent.health.containers import is_frozen
 from overweave.agent.health.crashes import Exit, estimate_runs, parse_exits
+from overweave.agent.runtime.engine import shorten_start_error
 from overweave.lab.waiting import wait_for
 
 
@@ -28,6 +29,12 @@ def test_exits_have_their_code_their_length_and_a_kill_for_memory():
 def test_unknown_runs_come_from_the_journal_and_else_from_the_average():
     assert estimate_runs([Exit(None), Exit(None), Exit(17)], [100, 119, 138], 9000) == [9000, 19, 17]
     assert estimate_runs([Exit(None)], [], 9000) == [9000]
+
+
+def test_long_start_error_keeps_its_reason():
+    error = f"{'failed to set up: ' * 30}endpoint {'ab' * 32}: port is already allocated"
+    assert shorten_start_error(error).endswith("endpoint abababababab: port is already allocated")
+    assert len(shorten_start_error(error)) <= 300
 
 
 def test_server_is_frozen_only_with_its_workers():
