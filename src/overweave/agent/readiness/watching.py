@@ -159,6 +159,8 @@ def watch_services(
         _record_readiness(project, [e.service], is_ready=False)
         raise
     _record_readiness(project, watched - failed, is_ready=True)
+    for service in failed:
+        project.record["started"][service]["was_passed_over"] = True
     _record_readiness(project, failed, is_ready=False)
     return [{**watch.sighting, "seconds": 0} for watch in watches if watch.service not in failed]
 
