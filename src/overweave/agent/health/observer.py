@@ -30,9 +30,10 @@ class ObservedProject(HostProject):
 class HealthObserver:
     """Keeps what has not changed from one observation to the next."""
 
-    def __init__(self, seconds: float) -> None:
-        """Prepare to observe, with this timeout for the engine."""
-        self.containers, self._seconds = ContainerObserver(EngineClient(seconds)), seconds
+    def __init__(self, engine: EngineClient, seconds: float) -> None:
+        """Prepare to observe, and to wait so long for a disk."""
+        self.containers, self._seconds = ContainerObserver(engine), seconds
+        # A thread that is left behind must not share a connection.
         self._storage_engine = EngineClient(seconds)
         self._places: dict[str, dict[str, Place]] = {}
         self._located_for: object = None

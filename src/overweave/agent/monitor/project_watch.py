@@ -65,7 +65,8 @@ class ProjectWatch:
     def __init__(self, host: str, *, keeps_notes: bool = False) -> None:
         self.witnesses: list[str] = []
         self._host, self._keeps_notes = host, keeps_notes
-        self._engine, self._observer = EngineClient(ENGINE_SECONDS), HealthObserver(ENGINE_SECONDS)
+        self._engine = EngineClient(ENGINE_SECONDS)
+        self._observer = HealthObserver(self._engine, ENGINE_SECONDS)
         self._surveyor, self._excuses = ContainerSurveyor(host), ChangeExcuses()
         self._stamps: object = None
         self._records: dict[str, ProjectRecord] = {}

@@ -42,8 +42,7 @@ from .state import describe_container, get_label, get_name, list_entries, read_r
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-HEALTH_SECONDS = 30
-"""In a swarm, the engine says nothing of a container for the 20 s that it may take to attach it."""
+DISK_SECONDS = 10
 MAX_LOGS, LOG_LINES = 20, 5
 
 
@@ -109,7 +108,9 @@ def survey_projects(project: HostProject, with_health: bool = False) -> Survey:
 
 def _observe_health(project: HostProject, records: Mapping[str, ProjectRecord]) -> HostHealth:
     """Return how the projects are doing, with the last words of the containers that ail."""
-    health = HealthObserver(HEALTH_SECONDS).observe(records, project.engine.get("/containers/json?all=1"))
+    health = HealthObserver(project.engine, DISK_SECONDS).observe(
+        records, project.engine.get("/containers/json?all=1")
+    )
     ailing = [c for c in health.containers if c.project in records and (c.has_crashed or not c.is_well)]
     ailing.sort(key=lambda container: container.is_well)
     inspected = filter(None, (project.engine.get(f"/containers/{c.id}/json") for c in ailing[:MAX_LOGS]))
