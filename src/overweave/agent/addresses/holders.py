@@ -26,9 +26,8 @@ def _name_holders(held: Mapping[str, Sequence[Pin]]) -> dict[str, tuple[str, Pin
 
 
 def _list_holders(project: HostProject, entries: Sequence[Any]) -> list[Any]:
-    """Return a project's holders among some containers; for the project "", all."""
-    owned = ((entry, (entry.get("Labels") or {}).get(HOLD_LABEL)) for entry in entries)
-    return [entry for entry, owner in owned if owner and project.name in ("", owner)]
+    """Return a project's holders among some containers."""
+    return [entry for entry in entries if (entry.get("Labels") or {}).get(HOLD_LABEL) == project.name]
 
 
 def _remove_containers(entries: Iterable[Any]) -> None:

@@ -18,7 +18,8 @@ from overweave.agent.project.frames import NEED, NOTE, Failure, read_chunks, sen
 from overweave.agent.project.project import HostProject
 from overweave.agent.project.state import get_label, get_name
 
-from .requests import list_fleet_networks, read_books
+from .books import read_books
+from .requests import list_fleet_networks
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

@@ -14,7 +14,6 @@ from overweave.agent.gossip.pinned_addresses import ANCHOR_LABEL, get_asked_addr
 from overweave.agent.linux.namespaces import enter_namespace
 from overweave.agent.linux.translations import read_translations, write_translations
 from overweave.agent.model.addresses import (
-    BOOK_SUFFIX,
     HOLD_LABEL,
     AddressSurvey,
     Book,
@@ -25,38 +24,29 @@ from overweave.agent.model.addresses import (
     can_pin,
     compose_tables,
     locate_book,
-    parse_book,
     read_network,
 )
-from overweave.agent.model.placement import STATE_FOLDER, locate_record
+from overweave.agent.model.placement import locate_record
 from overweave.agent.project.frames import NOTE, send_frame
 from overweave.agent.project.project import HostProject, write_durably
 from overweave.agent.project.state import STOPPED, get_label, get_name, parse_time, read_records
 from overweave.agent.runtime.engine import EngineError
 from overweave.agent.runtime.serving import Withdrawals
 
+from .books import read_books, remove_book
 from .holders import remove_holders
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping
 
 OWN_NETWORK_STACKS = ("runsc", "gvisor", "kata")
 """Runtimes whose containers' packets don't pass the rules of their namespace."""
 
 
-def read_books() -> dict[str, Book]:
-    """Return this host's copy of each project's addresses."""
-    books = {}
-    for name in os.listdir(STATE_FOLDER) if os.path.isdir(STATE_FOLDER) else ():
-        if name.endswith(BOOK_SUFFIX):
-            with contextlib.suppress(FileNotFoundError), open(f"{STATE_FOLDER}/{name}", "rb") as file:
-                books[name[: -len(BOOK_SUFFIX)]] = parse_book(file.read())
-    return books
-
-
-def list_addressed_projects(project: HostProject) -> list[str]:
-    """Return the projects that have an address in use by this host's books, or a holder here."""
-    labels = ((entry.get("Labels") or {}) for entry in project.engine.get("/containers/json?all=1"))
+def list_addressed_projects(entries: Iterable[Any]) -> list[str]:
+    """Return the projects that have an address in use by this host's books, or a holder among the entries of
+    all its containers."""
+    labels = ((entry.get("Labels") or {}) for entry in entries)
     leased = (
         name
         for name, book in read_books().items()
@@ -186,7 +176,7 @@ def write_addresses(
         if book != read_books().get(project.name):
             write_durably(locate_book(project.name), book)
     else:
-        _remove_book(project.name)
+        remove_book(project.name)
     known, containers = list_fleet_networks(project), _Containers(project)
     described = {name: containers.describe_network(known[name], {}) for name in networks if name in known}
     for key, table in compose_tables(project.name, translations, described).items():
@@ -210,20 +200,13 @@ def _write_table(
 
 
 def forget_addresses(project: HostProject) -> None:
-    """Remove a project's translations, holders and book from this host; for the project "", those of all."""
+    """Remove a project's translations, holders and book from this host."""
     containers = _Containers(project)
     for entry in (entry for entry in containers.entries if entry["State"] in ("running", "paused")):
         details = containers.inspect(entry["Id"])
         if not details or details["HostConfig"]["NetworkMode"] == "host":
             continue
         with contextlib.suppress(OSError), containers.enter(entry["Id"]):
-            for name in [project.name] if project.name else read_translations():
-                write_translations(name, {}, 0)
+            write_translations(project.name, {}, 0)
     remove_holders(project, {})
-    for name in [project.name] if project.name else read_books():
-        _remove_book(name)
-
-
-def _remove_book(project: str) -> None:
-    with contextlib.suppress(FileNotFoundError, NotADirectoryError):
-        os.unlink(locate_book(project))
+    remove_book(project.name)

@@ -6,14 +6,14 @@ No probe between running containers shows a client that remembers a former addre
 from __future__ import annotations
 
 import contextlib
-import glob
 import time
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING
 
+from overweave.agent.addresses.books import read_books
 from overweave.agent.linux.conntrack import list_unanswered_syns
 from overweave.agent.linux.namespaces import enter_namespace
-from overweave.agent.model.addresses import Lease, locate_book, parse_book
+from overweave.agent.model.addresses import Lease
 from overweave.agent.model.records import Call, Endpoint
 from overweave.agent.model.routed_config import RoutedConfig, parse_routed_config
 from overweave.agent.probe.sender import Probe, send_probes
@@ -148,9 +148,8 @@ def _describe_call(client: Endpoint, address: str, port: int, reached: str, ages
 
 def _add_recorded_services(calls: list[Call]) -> list[Call]:
     """Return the calls with the service to which a project has given their address, if one has."""
-    for path in glob.glob(locate_book("*")):
-        with contextlib.suppress(OSError), open(path, "rb") as file:
-            book = parse_book(file.read())
+    with contextlib.suppress(OSError):
+        for book in read_books().values():
             calls = [_add_recorded_service(call, book.get(call.network, {})) for call in calls]
     return calls
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.health import Disk, HostHealth
 from overweave.agent.project.project import HostProject
-from overweave.agent.project.state import get_label
+from overweave.agent.project.state import is_of_service
 from overweave.agent.runtime.engine import EngineClient
 
 from .containers import ContainerObserver
@@ -42,7 +42,7 @@ class HealthObserver:
     def observe(self, records: Mapping[str, ProjectRecord], entries: Sequence[Any]) -> HostHealth:
         """Return how the projects are doing, given the engine's list of all containers. Raises
         `EngineError`."""
-        vitals = self.containers.take_vitals([e for e in entries if get_label(e, "oneoff") == "False"])
+        vitals = self.containers.take_vitals([e for e in entries if is_of_service(e)])
         # A volume can't go or change while a container has it.
         if (situation := (records, [entry["Id"] for entry in entries])) != self._located_for:
             self._places, self._located_for = {}, situation

@@ -37,7 +37,7 @@ from .places import ANONYMOUS_NAME, DataReport, inspect_data, list_data_keys, ob
 from .ports import describe_holder, find_port_holders, is_listening, list_missing_addresses
 from .project import ENVIRONMENT, HostProject, get_login_home
 from .records import read_drain
-from .state import describe_container, get_label, get_name, list_entries, read_records
+from .state import describe_container, get_label, get_name, is_of_service, list_entries, read_records
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -95,22 +95,23 @@ def read_history(project: HostProject) -> History:
 def survey_projects(project: HostProject, with_health: bool = False) -> Survey:
     """Return the records and the containers of all projects, and on request how they are doing."""
     records, damage = read_records()
-    containers = _describe_containers(project, list_entries(project.engine))
+    entries = project.engine.get("/containers/json?all=1")
+    containers = _describe_containers(project, [entry for entry in entries if is_of_service(entry)])
     return Survey(
         records=records,
         damage=damage,
         containers=containers,
         drain=read_drain(project),
-        addressed=list_addressed_projects(project),
-        health=_observe_health(project, records) if with_health else HostHealth(),
+        addressed=list_addressed_projects(entries),
+        health=_observe_health(project, records, entries) if with_health else HostHealth(),
     )
 
 
-def _observe_health(project: HostProject, records: Mapping[str, ProjectRecord]) -> HostHealth:
+def _observe_health(
+    project: HostProject, records: Mapping[str, ProjectRecord], entries: Sequence[Any]
+) -> HostHealth:
     """Return how the projects are doing, with the last words of the containers that ail."""
-    health = HealthObserver(project.engine, DISK_SECONDS).observe(
-        records, project.engine.get("/containers/json?all=1")
-    )
+    health = HealthObserver(project.engine, DISK_SECONDS).observe(records, entries)
     ailing = [c for c in health.containers if c.project in records and (c.has_crashed or not c.is_well)]
     ailing.sort(key=lambda container: container.is_well)
     inspected = filter(None, (project.engine.get(f"/containers/{c.id}/json") for c in ailing[:MAX_LOGS]))

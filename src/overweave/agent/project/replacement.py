@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.addresses.pins import Pinner, ask_tool
+from overweave.agent.model.addresses import SPARE_SECONDS
 from overweave.agent.readiness.health_checks import check_unchecked
 from overweave.agent.readiness.waiting import Expectation, await_container
 from overweave.agent.readiness.watching import Watch, WatchFailure, watch_containers
@@ -25,7 +26,6 @@ from .state import get_label
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-SPARE_SECONDS = 120
 ENDED = ("created", "exited", "dead")
 
 

@@ -55,9 +55,12 @@ def get_label(entry: Any, name: str) -> str:
 def list_entries(engine: EngineClient, project: str = "") -> list[Any]:
     """Return the engine's entries for the containers of one project's services, or of all."""
     entries = engine.get("/containers/json?all=1")
-    return [
-        e for e in entries if get_label(e, "oneoff") == "False" and project in ("", get_label(e, "project"))
-    ]
+    return [e for e in entries if is_of_service(e) and project in ("", get_label(e, "project"))]
+
+
+def is_of_service(entry: Any) -> bool:
+    """Return whether Compose has created a container for a service, and not for a single command."""
+    return get_label(entry, "oneoff") == "False"
 
 
 def get_name(entry: Any) -> str:

@@ -10,14 +10,12 @@ from dataclasses import dataclass
 
 from overweave.agent.addresses.holders import hold_addresses, remove_holders
 from overweave.agent.addresses.requests import survey_addresses, write_addresses
-from overweave.agent.model.addresses import AddressSurvey, Grants, Question, make_empty_survey
+from overweave.agent.model.addresses import SPARE_SECONDS, AddressSurvey, Grants, Question, make_empty_survey
 from overweave.projects.survey.remote import NoPython, RemoteProject
 from overweave.remote.steps.context import StepContext
 
 from .decisions import AddressDecisions, AddressScope
 from .fleet import FleetAddresses
-
-SPARE_SECONDS = 120
 
 
 @dataclass(eq=False)
