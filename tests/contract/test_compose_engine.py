@@ -143,6 +143,8 @@ class RealDocker(Docker):
             self.clean_up += "docker swarm leave --force"
         options = f"--driver={driver} --attachable --subnet={SUBNET} --ip-range={IP_RANGE} {OWN_LABEL}"
         self.do(f"docker network create {options} pact")
+        # A swarm allocates a network some time after it has created it.
+        wait_for(lambda: self.get("/networks/pact")["IPAM"]["Config"], 30, "the network's pool")
 
     def has_run_again(self, name, script):
         before = self.inspect(name)["State"]["StartedAt"]
