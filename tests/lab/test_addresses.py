@@ -8,6 +8,7 @@ from collections import Counter
 from contextlib import contextmanager
 
 import pytest
+from tests.lab import drill
 from tests.lab.differential import clients
 from tests.lab.marks import CURRENT
 from tests.lab.projects import Project, create_project_bed
@@ -152,6 +153,24 @@ def test_nginx_of_another_project_follows_a_drain_and_a_repair_and_down_leaves_n
 
 
 @pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_nginx_follows_services_that_leave_a_lost_host_and_ignores_its_return(bed, backend):
+    (site := Site(bed, "site")).start(backend)
+    proxy = site.list_containers()["proxy@1"]
+    site.on(2, "sync")
+    drill.power_off_hosts(bed.hosts[1:2])
+    site.write_versions(2, 2)
+    site.up("--skip-unreachable", *site.place(web=3, admin=3)).ok()
+    assert site.fetch_pages() == ["web-2", "admin-2"]
+    with site.count_answers() as answers:
+        drill.power_on_hosts(bed.hosts[1:2])
+        site.on(2, "docker ps")
+        count_calls = "wc -l < /tmp/seen"
+        before = int(site.in_proxy(count_calls))
+        wait_for(lambda: int(site.in_proxy(count_calls)) > before + 200, 120, "calls after the return")
+    assert (answers.keys(), site.list_containers()["proxy@1"]) == ({"web-2"}, proxy), answers
+
+
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
 def test_nginx_of_a_released_project_serves_after_the_first_update(bed, backend, tmp_path_factory):
     (site := Site(bed, "site")).start(backend, **extract_release("3113de0b", tmp_path_factory.mktemp("old")))
     former = {site.read_address(2, service) for service in ("web", "admin")}
@@ -179,9 +198,10 @@ WORKER = f"""\
 """
 
 
-def test_slow_worker_keeps_no_server_of_its_host_down(bed):
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_slow_worker_keeps_no_server_of_its_host_down(bed, backend):
     files = SITE.replace("services:\n", f"services:\n{WORKER}")
-    (site := Site(bed, "site")).start("swarm", files, *site.place(worker=2))
+    (site := Site(bed, "site")).start(backend, files, *site.place(worker=2))
     site.write_versions(1, 2)
     with site.expect_restarts("admin@2", "worker@2"):
         assert "to start admin first: a `healthcheck:`" in site.up().ok().out

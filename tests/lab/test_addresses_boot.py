@@ -236,7 +236,11 @@ def test_services_keep_their_addresses_with_a_cluster_store(tmp_path):
         shop.start(backend, stops_first=True)
         shop.assert_outside_dockers_range()
         first = shop.list_addresses()
-        shop.update()
+        report = shop.update()
+        assert (" first: a `healthcheck:`" in report, "without downtime" in report) == (
+            True,
+            False,
+        )
         assert shop.list_addresses() == first
         shop.survive(
             {

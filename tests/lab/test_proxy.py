@@ -260,8 +260,9 @@ networks:
 """
 
 
-def test_release_that_changes_labels_on_two_hosts_loses_no_request(tmp_path):
-    with run_page(tmp_path) as bed:
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_release_that_changes_labels_on_two_hosts_loses_no_request(tmp_path, backend):
+    with run_page(tmp_path, backend=backend) as bed:
 
         def release(port, sick_host="none"):
             text = RELABELLED.replace("PORT", str(port)).replace("SICK", sick_host)
