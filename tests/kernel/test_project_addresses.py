@@ -71,6 +71,34 @@ def test_clients_get_only_to_healthy_containers_in_an_update_and_a_failed_releas
     assert (reached[2:], site.clients.broken) == ([new * 2, new * 2], [])
 
 
+def test_proxy_that_routes_by_labels_is_never_sent_to_a_container_with_other_labels(project_hosts, tmp_path):
+    site, reached = Site(project_hosts, tmp_path, KINDS["overlay"](NETWORK), **START_FIRST), []
+
+    def release(port):
+        site.api["labels"] = {"traefik.http.services.api.loadbalancer.server.port": port}
+        site.write_release(["traefik"])
+        site.run("up --place=traefik=a")
+        return site.get_run("api").addresses
+
+    def call_both(container):
+        both = [*old, *site.clients.runs[-1].addresses]
+        reached.append((site.call(both, "traefik"), site.call(both)))
+
+    def call_before_stop(words):
+        if words[0] == "stop":
+            call_both(None)
+
+    old = release("81")
+    site.b.engine.on_start, site.b.engine.on_command = call_both, call_before_stop
+    new = release("82")
+    assert reached == [(old + new, old * 2), (old + new, new * 2)]
+    assert site.call(old, "traefik") == new
+
+    old, reached[:] = new, []
+    new = release("82")
+    assert reached == [(old * 2, old * 2), (new * 2, new * 2)]
+
+
 def test_clients_of_both_projects_follow_a_move_until_down(project_hosts, tmp_path):
     site = Site(project_hosts, tmp_path, KINDS["routed"](NETWORK))
     old = site.get_run("api").addresses

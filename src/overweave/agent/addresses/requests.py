@@ -31,6 +31,7 @@ from overweave.agent.project.frames import NOTE, send_frame
 from overweave.agent.project.project import HostProject, write_durably
 from overweave.agent.project.state import STOPPED, get_label, get_name, parse_time, read_records
 from overweave.agent.runtime.engine import EngineError
+from overweave.agent.runtime.proxies import digest_routes, has_fleet_socket, is_traefik
 from overweave.agent.runtime.serving import Withdrawals
 
 from .books import read_books, remove_book
@@ -133,6 +134,8 @@ class _Containers:
             is_client=bool(details),
             age=time.time() - parse_time(details["State"]["StartedAt"]) if details else 0,
             holds_for=labels.get(HOLD_LABEL, ""),
+            routes=digest_routes(entry),
+            reads_routes=is_traefik(entry) or has_fleet_socket(entry),
         )
 
 

@@ -59,6 +59,7 @@ class Endpoint(TypedDict):
     - ``is_client``: it runs, and is not one of Overweave's own.
     - ``age``: the seconds since a client's start.
     - ``holds_for``: the project, if it is a holder.
+    - ``routes``: a digest of its labels for proxies. ``reads_routes`` if it is such a proxy.
     """
 
     container: str
@@ -74,6 +75,8 @@ class Endpoint(TypedDict):
     is_client: bool
     age: float
     holds_for: str
+    routes: str
+    reads_routes: bool
 
 
 class HostNetwork(TypedDict):
@@ -101,10 +104,12 @@ class Target(TypedDict):
 
 
 class Translation(Target):
-    """A `Target` for an address of a service. It ``is_vacant`` if no container has that address."""
+    """A `Target` for an address of a service. It ``is_vacant`` if no container has that address, and
+    ``changes_routes`` if the one that has it differs from the target in its labels for proxies."""
 
     service: str
     is_vacant: bool
+    changes_routes: bool
 
 
 class AddressSurvey(TypedDict):
@@ -214,18 +219,22 @@ def merge_books(books: Iterable[Book]) -> Book:
 def compose_tables(
     project: str, translations: Mapping[str, Mapping[str, Translation]], networks: Mapping[str, HostNetwork]
 ) -> dict[str, dict[str, Target]]:
-    """Return the table of each client on a host, given a project's translations by network.
-
-    A service's own containers reach each other also while they are hidden, as the members of a cluster must.
-    """
+    """Return the table of each client on a host, given a project's translations by network."""
     tables: dict[str, dict[str, Target]] = {}
     for name, network in networks.items():
         for client in (endpoint for endpoint in network["endpoints"] if endpoint["is_client"]):
             table = tables.setdefault(client["container"], {})
             for address, wanted in translations.get(name, {}).items():
-                if wanted["is_vacant"] or (client["project"], client["service"]) != (
-                    project,
-                    wanted["service"],
-                ):
+                if wanted["is_vacant"] or not _must_reach_occupant(client, project, wanted):
                     table[address] = Target(address=wanted["address"], expires=wanted["expires"])
     return tables
+
+
+def _must_reach_occupant(client: Endpoint, project: str, translation: Translation) -> bool:
+    """Return whether a client's calls must arrive at the container that has an address, even a hidden one.
+
+    The members of a cluster must reach each other. A proxy calls each container at the port and the path in
+    its labels, which the target may not serve.
+    """
+    is_member = (client["project"], client["service"]) == (project, translation["service"])
+    return is_member or (client["reads_routes"] and translation["changes_routes"])

@@ -10,8 +10,8 @@ import subprocess
 import time
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.agent.project.project import OUTPUT_LINES, HostProject, start_program
+from overweave.agent.runtime.proxies import has_fleet_socket, is_traefik
 from overweave.agent.runtime.serving import mark_passed, read_passes
 
 if TYPE_CHECKING:
@@ -95,15 +95,4 @@ def find_waiting_proxy(project: HostProject, container: Any) -> Any:
     if not may_be_served or labels.get("traefik.enable", "").lower() == "false":
         return None
     others = (entry for entry in project.engine.get("/containers/json") if entry["Id"] != container["Id"])
-    return next((entry for entry in others if _is_traefik(entry) and not _has_fleet_socket(entry)), None)
-
-
-def _is_traefik(entry: Any) -> bool:
-    # The list has an ID in place of the image's name once that tag has moved.
-    title = (entry.get("Labels") or {}).get("org.opencontainers.image.title", "")
-    names = (entry["Image"], title, *entry.get("Command", "").split()[:2])
-    return any(name.rpartition("/")[2].lower().startswith("traefik") for name in names)
-
-
-def _has_fleet_socket(entry: Any) -> bool:
-    return any(API_SOCKET.rpartition("/")[0] in mount["Source"] for mount in entry["Mounts"] or ())
+    return next((entry for entry in others if is_traefik(entry) and not has_fleet_socket(entry)), None)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import cycle
 
 from overweave.agent.model.addresses import Pin, Translation
@@ -22,6 +22,9 @@ def translate_addresses(leases: Leases, *, hides: bool) -> dict[str, Translation
     """
     translations: dict[str, Translation] = {}
     members = group_by_key((found.endpoint["service"], found) for found in leases.members)
+    # A container that has just got its address is no occupant yet, and one that is leaving no member.
+    attached = (*leases.fleet.list_attached(leases.network), *leases.members)
+    routes = {found.endpoint["address"]: found.endpoint["routes"] for found in attached}
     for service in sorted({*members, *(lease["service"] for lease in leases.leases.values())}):
         own = [found for found in members.get(service, ()) if found.endpoint["address"]]
         resting = {found.endpoint["address"]: found for found in own if not _is_serving(found)}
@@ -35,10 +38,12 @@ def translate_addresses(leases: Leases, *, hides: bool) -> dict[str, Translation
             expires = (
                 not is_vacant and not leases.leases[pin["address"]]["is_pin"] and _is_leaving(leases, pin)
             )
-            translations |= _translate(pin, target, service, is_vacant=is_vacant, expires=expires)
+            translations |= _translate(pin, target, service, routes, is_vacant=is_vacant, expires=expires)
         hidden = [found for found in resting.values() if serving and (hides or found.endpoint["is_hidden"])]
         for found, target in zip(hidden, cycle(targets)):
-            translations |= _translate(_get_pin(found), target, service, is_vacant=False, expires=True)
+            translations |= _translate(
+                _get_pin(found), target, service, routes, is_vacant=False, expires=True
+            )
     return translations
 
 
@@ -86,11 +91,14 @@ def list_strangers(leases: Leases, address: str) -> list[Attached]:
 
 
 def _translate(
-    source: Pin, target: Pin, service: str, *, is_vacant: bool, expires: bool
+    source: Pin, target: Pin, service: str, routes: Mapping[str, str], *, is_vacant: bool, expires: bool
 ) -> dict[str, Translation]:
+    changes_routes = routes.get(source["address"]) != routes.get(target["address"])
     pairs = (source["address"], target["address"]), (source["address6"], target["address6"])
     return {
-        old: Translation(address=new, expires=expires, service=service, is_vacant=is_vacant)
+        old: Translation(
+            address=new, expires=expires, service=service, is_vacant=is_vacant, changes_routes=changes_routes
+        )
         for old, new in pairs
         if old and new and old != new
     }
