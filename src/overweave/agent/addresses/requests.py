@@ -29,7 +29,14 @@ from overweave.agent.model.addresses import (
 from overweave.agent.model.placement import locate_record
 from overweave.agent.project.frames import NOTE, send_frame
 from overweave.agent.project.project import HostProject, write_durably
-from overweave.agent.project.state import STOPPED, get_label, get_name, parse_time, read_records
+from overweave.agent.project.state import (
+    STOPPED,
+    get_label,
+    get_name,
+    is_of_service,
+    parse_time,
+    read_records,
+)
 from overweave.agent.runtime.engine import EngineError
 from overweave.agent.runtime.proxies import digest_routes, has_fleet_socket, is_traefik
 from overweave.agent.runtime.serving import Withdrawals
@@ -109,7 +116,7 @@ class _Containers:
 
     def _describe_endpoint(self, entry: Any, network: str, *, is_overlay: bool) -> Endpoint:
         endpoint, labels = list_endpoints(entry).get(network, {}), entry.get("Labels") or {}
-        asked, is_service = endpoint.get("IPAMConfig") or {}, get_label(entry, "oneoff") == "False"
+        asked, is_service = endpoint.get("IPAMConfig") or {}, is_of_service(entry)
         # After a power loss, a stopped container still shows what it had.
         assigned = endpoint if entry["State"] in ("running", "paused") else {}
         is_own = ANCHOR_LABEL in labels or HOLD_LABEL in labels

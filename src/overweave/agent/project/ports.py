@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from overweave.agent.model.needs import ANY_ADDRESS, Holder, Ports
 
 from .project import HostProject
-from .state import get_label, get_name
+from .state import get_label, get_name, is_of_service
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -23,7 +23,7 @@ LISTENING = {"tcp": "0A", "udp": "07"}
 
 
 def describe_holder(entry: Any) -> Holder:
-    is_service = get_label(entry, "oneoff") == "False"
+    is_service = is_of_service(entry)
     labels = (get_label(entry, "project"), get_label(entry, "service")) if is_service else ()
     return Holder(f"the container {get_name(entry)}", *labels)
 
