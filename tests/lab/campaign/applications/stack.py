@@ -23,7 +23,9 @@ ASKING_TASKS = {"up", "rollback", "drain", "restart", "stop", "down", "repair", 
 FUNCTIONS = """\
 of() { docker ps -aq -f label=com.docker.compose.service=$1 -f label=com.docker.compose.oneoff=False; }
 pid() { docker inspect -f '{{.State.Pid}}' $(of $1) | grep -vx 0; }
-signal() { kill -$1 $(docker top $(of $2) -o pid | tail -n +2); }
+signal() { # The process of a health check may end meanwhile.
+    for pid in $(docker top $(of $2) -o pid | tail -n +2); do kill -$1 $pid || [ ! -e /proc/$pid ]; done
+}
 sql() { docker exec $(of db) psql -h 127.0.0.1 -U postgres -Atc "$1"; }
 fill() {
     [ $(stat -fc %T $1) = tmpfs ] || exit 1
