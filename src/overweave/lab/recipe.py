@@ -17,8 +17,8 @@ PACKAGES = (
     *("procps", "kmod", "tcpdump", "ethtool", "python3"),
 )
 
-# Older suites have only the first Compose, in Python.
-COMPOSE_PACKAGES = ("docker-cli", "docker-compose")
+# Older suites have only the first Compose, in Python. Without rsync, they move data the slow way.
+COMPOSE_PACKAGES = ("docker-cli", "docker-compose", "rsync")
 
 # One suite is enough to test them.
 FIREWALL_PACKAGES = ("ufw", "firewalld")
