@@ -1,15 +1,22 @@
 """
-Empty a host, reboot it, and bring its services back.
+Patch and reboot hosts, one after the other, while their services run elsewhere.
 
-When: a host that runs services of `up` needs a reboot, as after an update of its kernel.
+When: hosts that run services of `up` need updates or a reboot.
 
-What it does: the runbook checks the fleet, runs `drain`, reboots the host, waits for it, and runs
-`drain --undo`. A service with data moves only with `--move-data`, and stops for both moves.
+What it does: the runbook checks the fleet. For each host, it then runs `drain`, the command of `--run` as
+root, and a reboot. Once the fleet is healthy again, `drain --undo` brings the services back. Name several
+hosts with commas, or `all`. A service with data moves only with `--move-data`, and stops briefly for both
+moves. One that publishes a port stays on its host and is down for the reboot, because its clients know only
+that address; `--move-published` moves it, too. `--dry-run` shows the plan of each drain.
 
-Where it stops: if the first check fails, if `drain` refuses, or if the host is not back after 15 minutes.
+Where it stops: if the first check fails, if `drain` refuses, if the command fails, if a host is not back
+after 15 minutes, or if the fleet is not healthy 3 minutes later. The later hosts are not touched.
 
 How to undo: `overweave drain HOST --undo`.
 """
+
+from collections.abc import Iterator
+from functools import partial
 
 from overweave.cli import runbook
 
@@ -17,12 +24,15 @@ from overweave.cli import runbook
 @runbook.cluster_task(
     name="maintain-host",
     help={
-        "host": "the host to reboot",
+        "host": "the host to reboot; several with commas, or all",
         "to": "the host that takes the services meanwhile (default: the one that has the fewest)",
         "move-data": "let the services with data move, too",
+        "run": "a shell command that runs as root before the reboot, as in 'apt-get -y upgrade'",
+        "stay": "leave this service on its host; repeat it for more",
+        "move-published": "also move the services that publish a port, and so change their address",
     },
     positional=["host"],
-    iterable=["move_data"],
+    iterable=["move_data", "stay"],
 )
 def maintain_host(
     c: runbook.FleetContext,
@@ -33,28 +43,51 @@ def maintain_host(
     yes: bool = False,
     from_step: str = "",
     dry_run: bool = False,
+    run: str = "",
+    stay: list[str] | None = None,
+    move_published: bool = False,
 ) -> None:
     """
-    Drain a host, reboot it, and bring its services back.
+    Drain, patch and reboot hosts in turn.
 
-    Example: overweave runbook.maintain-host web2 --move-data
+    Example: overweave runbook.maintain-host all --run 'dnf -y upgrade'
     """
+    names = runbook.list_hosts(c, host, inventory)
 
-    def drain() -> None:
-        runbook.drain(c, host, inventory=inventory, to=to, move_data=move_data, yes=yes)
+    def check() -> None:
+        runbook.check(c, inventory=inventory)
+        if names[1:]:
+            runbook.require_undrained(c, names, inventory)
 
-    def undo() -> None:
-        runbook.drain(c, host, inventory=inventory, undo=True, move_data=move_data, yes=yes)
+    def drain(name: str, *, dry_run: bool = False) -> None:
+        # The host that takes the others' services has its turn, too.
+        is_own = to and names[1:] and runbook.list_hosts(c, to, inventory) == [name]
+        runbook.drain(
+            c,
+            name,
+            inventory=inventory,
+            to="" if is_own else to,
+            move_data=move_data,
+            stay=stay,
+            stay_published=not move_published,
+            yes=yes,
+            dry_run=dry_run,
+        )
 
-    runbook.follow(
-        [
-            runbook.Step("check", "check the fleet", lambda: runbook.check(c, inventory=inventory)),
-            runbook.Step("drain", f"move the services off {host}", drain),
-            runbook.Step(
-                "reboot", f"reboot {host}", lambda: runbook.reboot_host(c, host, inventory, yes=yes)
-            ),
-            runbook.Step("return", "bring the services back, and check them", undo),
-        ],
-        from_step,
-        dry_run=dry_run,
-    )
+    def undo(name: str) -> None:
+        runbook.await_health(c, inventory)
+        runbook.drain(c, name, inventory=inventory, undo=True, move_data=move_data, yes=yes)
+
+    def list_steps(name: str) -> Iterator[runbook.Step]:
+        suffix = f":{name}" if names[1:] else ""
+        preview = partial(drain, name, dry_run=True)
+        yield runbook.Step(f"drain{suffix}", f"move the services off {name}", partial(drain, name), preview)
+        if run:
+            patch = partial(runbook.patch_host, c, name, run, inventory, yes=yes)
+            yield runbook.Step(f"patch{suffix}", f"run the command on {name}", patch)
+        reboot = partial(runbook.reboot_host, c, name, inventory, yes=yes)
+        yield runbook.Step(f"reboot{suffix}", f"reboot {name}", reboot)
+        yield runbook.Step(f"return{suffix}", "bring the services back, and check them", partial(undo, name))
+
+    steps = [step for name in names for step in list_steps(name)]
+    runbook.follow([runbook.Step("check", "check the fleet", check), *steps], from_step, dry_run=dry_run)

@@ -25,6 +25,7 @@ KERNEL_PROGRAMS = {
 }
 LAB_PROGRAMS = {**requirements.PACKAGES, **requirements.BUILD_PACKAGES}
 PROGRAMS_BY_TEST = {
+    "kernel/test_project_": {"rsync": "rsync"},
     "browser/": {"chromium": "chromium", "chromedriver": "chromium-driver"},
     "unit/test_vagrant.py": {
         "vagrant": "vagrant",

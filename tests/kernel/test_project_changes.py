@@ -124,8 +124,8 @@ def test_services_of_two_snapshots_move_together_and_keep_their_versions(shop):
 @pytest.mark.parametrize(("way", "host"), [(0, "b"), (1, "c")])
 def test_check_advises_commands_that_end_an_interrupted_drain(shop, way, host):
     def cut_at_copy(data):
-        if b"receive_data" in data:
-            raise OverweaveError("the connection has ended")
+        if b"place_copy" in data:
+            raise ConnectionProblem("the connection has ended")
         return data
 
     shop.start().b.on_send = cut_at_copy

@@ -1,17 +1,21 @@
 """`up` and a project's data, with the real planner and the hosts' real program on temporary folders."""
 
+import json
 import os
 import shlex
+import threading
 
 import pytest
 from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.checkout import write_project
 
+from overweave.agent.project.copies import list_copies
 from overweave.agent.project.frames import DATA
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import Interrupted, OverweaveError
 from overweave.projects.data.listing import plan_pruning
 from overweave.projects.survey.facts import find_placement, survey_fleet
+from overweave.projects.survey.remote import RemoteProject
 
 pytestmark = pytest.mark.kernel
 
@@ -84,6 +88,7 @@ def shop(project_hosts, tmp_path):
 
 def test_copy_with_a_wrong_checksum_is_refused_and_the_way_back_is_open(shop):
     shop.start().write(shop.c, "row", "original")
+    shop.b.remove_rsync()
     shop.b.on_send = lambda data: (
         data.replace(b"original", b"0riginal") if data.startswith(DATA.encode()) else data
     )
@@ -105,7 +110,10 @@ def test_full_disk_is_found_before_the_stop_also_after_an_interrupted_move(shop)
     assert shop.list_databases() == {"c": ["large", "row"]}
 
 
-def test_disk_that_fills_during_the_copy_is_left_as_it_was(shop):
+@pytest.mark.parametrize("has_rsync", [True, False])
+def test_disk_that_fills_during_the_copy_is_left_as_it_was(shop, has_rsync):
+    if not has_rsync:
+        shop.c.remove_rsync()
     shop.b.do("mkdir /srv/docker; mount -t tmpfs -o size=1m none /srv/docker")
     steps = shop.start().plan("--place=db=b --move-data").plan.steps
     tool.run_steps(shop.hosts, steps[: (stop := [*map(str, steps)].index("stop db"))])
@@ -177,7 +185,7 @@ def test_vanished_data_is_refused_and_keeps_outdated_copies_from_pruning(shop, s
         shop.b.wipe()
     assert message in shop.refuse()
     assert (shop.list_states(), plan_pruning(tool.list_data_rows(shop.hosts)).steps) == (
-        [("b", "missing"), ("c", "left behind")],
+        [("b", "missing"), ("c", "only copy")],
         (),
     )
     shop.up("--start-empty=db")
@@ -229,7 +237,7 @@ def test_service_that_no_longer_mounts_its_data_needs_an_option_once(shop, servi
     assert f"{service} would no longer mount the volume shop_data" in shop.refuse()
     shop.up(f"--start-empty={service} --place={service}=c --remove-orphans")
     shop.up()
-    assert (shop.list_databases(), shop.list_states()) == ({"c": []}, [("c", "in use"), ("c", "left behind")])
+    assert (shop.list_databases(), shop.list_states()) == ({"c": []}, [("c", "in use"), ("c", "only copy")])
 
 
 def test_renamed_service_does_not_write_beside_its_former_self(shop):
@@ -287,12 +295,12 @@ def test_pruning_removes_outdated_copies_and_no_changed_one(shop):
     shop.b.do("touch /srv/docker/volumes/shop_data/_data/backup")
     assert shop.list_states() == [
         ("a", "in use"),
-        ("b", "left behind"),
+        ("b", "only copy"),
         ("c", "left behind"),
         ("c", "set aside"),
     ]
     tool.run_steps(shop.hosts, plan_pruning(tool.list_data_rows(shop.hosts)).steps)
-    assert (shop.list_states(), shop.c.engine.volumes) == ([("a", "in use"), ("b", "left behind")], {})
+    assert (shop.list_states(), shop.c.engine.volumes) == ([("a", "in use"), ("b", "only copy")], {})
 
 
 def test_empty_volume_of_an_interrupted_move_is_not_taken_for_the_anonymous_data(shop):
@@ -343,3 +351,29 @@ def test_rollback_of_a_renamed_service_starts_no_second_writer(shop):
         shop.type("rollback")
     shop.type("rollback --use-data db")
     assert [c.service for c in shop.c.engine.containers] == ["db"]
+
+
+def test_containers_are_listed_once_however_many_volumes_a_project_has(shop, monkeypatch):
+    volumes = [f"v{number}" for number in range(30)]
+    shop.folder.mkdir()
+    services = {"db": {"image": "web", "volumes": [f"{name}:/{name}" for name in volumes]}}
+    (shop.folder / "compose.yaml").write_text(
+        json.dumps({"services": services, "volumes": dict.fromkeys(volumes)})
+    )
+    shop.up("--place=db=c")
+    asked, answer = [], shop.c.engine.answer
+    monkeypatch.setattr(shop.c.engine, "answer", lambda path: asked.append(path) or answer(path))
+    shop.plan()
+    assert asked.count("/containers/json?all=1") <= 2
+
+
+def test_inspection_ends_with_its_connection_although_the_engine_hangs(shop, monkeypatch):
+    is_asked, may_answer = threading.Event(), threading.Event()
+    monkeypatch.setattr(shop.start().c.engine, "answer", lambda path: is_asked.set() or may_answer.wait())
+    (patience := threading.Timer(30, may_answer.set)).start()
+    # Closing waits for the program's end.
+    with RemoteProject("shop").open(tool.open_session([shop.c]), "c", list_copies):
+        assert is_asked.wait(30)
+    assert not may_answer.is_set()
+    patience.cancel()
+    may_answer.set()

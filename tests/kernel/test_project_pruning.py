@@ -40,7 +40,7 @@ def test_copy_that_was_never_copied_goes_only_by_its_name(shop, option):
     shop.start().up(f"--place=db=b {option}")
     shop.write(shop.b, "new")
     (kept,) = prune(shop)
-    assert ("only copy" in kept.kept_because, count_rows(shop.c)) == (True, 1)
+    assert (kept.state, count_rows(shop.c)) == ("only copy", 1)
     assert (prune(shop, kept.address), count_rows(shop.c)) == ([], 0)
 
 
@@ -49,7 +49,7 @@ def test_what_was_set_aside_from_an_only_copy_goes_only_by_its_name(shop):
     shop.write(shop.b, "new")
     shop.up("--place=db=c --move-data")
     (kept,) = prune(shop)
-    assert (kept.state, count_rows(shop.c), shop.b.read_files(VOLUME)) == ("set aside", 1, {})
+    assert (kept.state, count_rows(shop.c), shop.b.read_files(VOLUME)) == ("only copy", 1, {})
     assert (prune(shop, kept.address), shop.list_databases()) == ([], {"c": ["new"]})
     assert count_rows(shop.c) == 0
 
@@ -78,13 +78,12 @@ def test_copy_that_changes_after_the_question_stays(shop):
 
 
 def test_path_of_a_project_without_containers_stays(shop):
-    shop.start("/mnt/media:/data")
+    shop.start("/mnt/media:/data").up("--place=db=b --move-data")
     own, shop.folder = shop.folder, shop.folder.with_name("bak")
     write_service(shop.folder, "/mnt/media:/media")
     shop.up("--place=backup=c")
     shop.c.engine.containers.remove(shop.find(shop.c, "backup"))
     shop.folder = own
-    shop.up("--place=db=b --move-data")
     (kept,) = prune(shop)
     assert (kept.kept_because, kept.can_be_discarded) == ("it is needed by the project bak", False)
     assert count_rows(shop.c) == 1

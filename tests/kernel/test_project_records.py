@@ -110,10 +110,10 @@ def test_record_of_format_1_is_taken_over_and_written_in_the_present_one(shop):
 
 
 def test_drain_mark_is_seen_on_a_host_without_the_project_and_if_it_is_damaged(shop):
-    session, mark = tool.open_session(shop.hosts), Drain(former={"shop": {"web": ["b"]}})
+    session, mark = tool.open_session(shop.hosts), Drain(former={"shop": {"web": ["b"]}}, stopped={})
     open_record(shop.b).unlink()
     RemoteProject("").call(session, "b", mark_host, mark)
     assert survey_drains(session) == {"b": mark}
     assert {host: state.drain for host, state in survey(shop)["shop"].items() if state.drain} == {"b": mark}
     shop.b.engine.locate(DRAIN_FILE).write_text("{")
-    assert survey_drains(session) == {"b": {"former": {}}}
+    assert survey_drains(session) == {"b": {"former": {}, "stopped": {}}}

@@ -83,3 +83,88 @@ def test_host_is_drained_rebooted_filled_again_and_removed(tmp_path, backend):
             in run("remove-host", third).ok().out
         )
         shop.on(3, f"! grep -r {PASSWORD} /srv; grep -q row /var/lib/docker/volumes/shop_data/_data/row")
+
+
+SITE = (
+    SERVER
+    + """\
+services:
+  proxy: {<<: *server, restart: always, ports: ["8080:80"], volumes: ["./www:/www:ro"]}
+  uploads: {<<: *server, restart: always, volumes: ["/mnt/media:/www"]}
+"""
+)
+BACKUP = (
+    SERVER
+    + """\
+services:
+  backup: {<<: *server, restart: always, volumes: ["/mnt/media:/www:ro"]}
+  worker: {<<: *server, restart: unless-stopped, volumes: ["queue:/www"]}
+volumes: {queue: }
+"""
+)
+
+
+def test_all_hosts_are_patched_in_turn_and_shared_data_moves_with_both_projects(tmp_path):
+    with create_project_bed(CURRENT, tmp_path) as bed:
+        site, bak, (first, second, third) = Project(bed, "site"), Project(bed, "bak"), bed.hosts
+        site.write({"compose.yaml": SITE, "www/index.html": "served"})
+        bak.write({"compose.yaml": BACKUP})
+        site.up(*site.place(proxy=1, uploads=2)).ok()
+        site.on(2, "echo photo > /mnt/media/photo")
+        bak.up(*bak.place(backup=2, worker=2)).ok()
+        bak.on(2, "docker exec bak-worker-1 touch /www/job")
+
+        def run(*words):
+            return bed.run(*words, *site.hosts, "--yes")
+
+        bak.fab("stop", "worker", "--yes").ok()
+        run("drain", second.address, "--to", third.address, "--move-data").ok()
+        assert bak.on(3, "docker ps -qf name=worker; docker exec bak-backup-1 cat /www/photo") == "photo\n"
+        bak.fab("start", "worker").ok()
+        run("drain", second.address, "--undo", "--move-data").ok()
+        bak.on(2, "docker exec bak-worker-1 ls /www/job")
+
+        maintain = ("runbook.maintain-host", "all")
+        refused = run(*maintain, "--dry-run")
+        assert (refused.status, "`--move-data site/uploads`" in refused.said) == (4, True), refused
+        planned = run(*maintain, "--dry-run", "--move-data", "--move-published").ok().out
+        assert f"proxy no longer answers at {first.address}:8080" in planned
+        failed = run(*maintain, "--move-data", "--run", "echo no mirror; exit 7")
+        assert ("ended with 7" in failed.err, "no mirror" in failed.err) == (True, True), failed
+
+        def patch_from(step, command, rebooted):
+            with ThreadPoolExecutor() as pool:
+                words = (
+                    *maintain,
+                    "--move-data",
+                    "--from-step",
+                    step,
+                    "--run",
+                    command,
+                    *site.hosts,
+                    "--yes",
+                )
+                maintenance = pool.submit(bed.run, *words, seconds=900)
+                for host in rebooted:
+                    wait_for(lambda host=host: maintenance.done() or not host.running, 400, "the reboot")
+                    assert not host.running, maintenance.result()
+                    drill.power_on_hosts([host])
+            return maintenance.result()
+
+        # The proxy does not come back with its host.
+        note = 'echo "$HOME" >> /root/patched'
+        sick = patch_from(
+            f"patch:{first.address}", f"{note}; docker update --restart no site-proxy-1", [first]
+        )
+        assert (sick.status, f"--from-step return:{first.address}" in sick.err) == (1, True), sick
+        site.on(2, "[ ! -e /root/patched ]")
+        site.fab("start", "proxy").ok()
+        patch_from(f"return:{first.address}", note, [second, third]).ok()
+        assert [site.on(number, "cat /root/patched") for number in (1, 2, 3)] == ["/root\n"] * 3
+        assert {*site.list_containers(), *bak.list_containers()} == {
+            "proxy@1",
+            "uploads@2",
+            "backup@2",
+            "worker@2",
+        }
+        assert bak.on(2, "docker exec bak-backup-1 cat /www/photo") == "photo\n"

@@ -200,7 +200,7 @@ def fail_database_over(ledger):
 
     # The old copy has rows that the backup lacks.
     ledger.fab("data", "--prune", "--yes").ok()
-    assert {(1, "in use"), (3, "left behind")} <= {*ledger.list_copies()}
+    assert {(1, "in use"), (3, "only copy")} <= {*ledger.list_copies()}
     ledger.on(3, "test -s /var/lib/docker/volumes/ledger_data/_data/data/PG_VERSION")
 
 

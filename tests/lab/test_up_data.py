@@ -116,10 +116,10 @@ def test_backup_is_restored_onto_another_host_as_the_manual_says(hosts, create_p
     shop.up().ok()
     assert (list(shop.list_containers()), list_states(shop)) == (
         ["db@2"],
-        [(2, "in use"), (3, "left behind")],
+        [(2, "in use"), (3, "only copy")],
     )
     kept = shop.fab("data", "--prune", "--yes").ok()
-    assert list_states(shop) == [(2, "in use"), (3, "left behind")], "it was never copied"
+    assert list_states(shop) == [(2, "in use"), (3, "only copy")], "it was never copied"
     shop.fab("data", *re.search("`(--prune [^`]*)`", kept.out)[1].split(), "--yes").ok()
     assert (shop.on(3, "docker volume ls -q"), ask(shop, 2)) == ("", "42")
     shop.on(2, "docker compose down; docker volume rm shop_data")
@@ -129,12 +129,15 @@ def test_database_that_was_moved_by_hand_after_ctrl_c_is_kept(hosts, create_proj
     ledger = start_database(create_project, "ledger", "/mnt/pg")
     words = ledger.command("up", "--yes", "--move-data", *ledger.place(db=2))
     interrupted = hosts.broken_off("copy and verify", signal.SIGINT, *words, inventory=None)
-    assert (interrupted.status, f"STOPPED on {hosts.hosts[2].address}" in interrupted.err) == (130, True)
-    assert "its move is unfinished" in ledger.fab("check").out
-    run_shell(ledger, re.search("to go back: `(.*)`", interrupted.err)[1]).ok()
-    assert ask(ledger, 3) == "42"
+    is_back = f"running again on {hosts.hosts[2].address}" in interrupted.err
+    assert (interrupted.status, is_back, ask(ledger, 3)) == (130, True, "42"), interrupted
 
-    hosts.broken_off("copy and verify", signal.SIGINT, *words, inventory=None)
+    hosts.broken_off("copy and verify", signal.SIGKILL, *words, inventory=None)
+    wait_for(
+        lambda: not ledger.on(3, "ls /var/lib/overweave/undo 2> /dev/null || :"), 60, "the host's own undo"
+    )
+    ledger.on(3, "docker stop ledger-db-1")
+    assert "its move is unfinished" in ledger.fab("check").out
     source, target = (f"/proc/{host.pid}/root/mnt/pg" for host in hosts.hosts[:0:-1])
     hosts.machine("sh", "-ec", f"mkdir -p {target}; cp -a {source}/. {target}; rm -r {source}/*")
     refused = ledger.up(*ledger.place(db=2), "--wait-lock=60")
@@ -188,7 +191,7 @@ def test_project_of_the_release_is_taken_over_with_nothing_recreated(create_proj
     with blog.expect_restarts():
         blog.up().ok()
         assert not json.loads(blog.up("--json").ok().out)["changed"]
-    assert list_states(blog, "db") == [(1, "left behind"), *[(3, "in use")] * 3]
+    assert list_states(blog, "db") == [(1, "only copy"), *[(3, "in use")] * 3]
 
     blog.write({"www/index.html": "new"})
     assert "variables that change in blog: SIZE\n" in blog.up(environment={"SIZE": "2"}).ok().out

@@ -65,6 +65,7 @@ if TYPE_CHECKING:
     from .commands.up import up
     from .execution.changes import INSTRUCTION_HELP, INSTRUCTIONS, Instructions
     from .execution.host_work import feed_service, is_host_up, reboot_host, require_backup
+    from .execution.maintenance import await_health, list_hosts, patch_host, require_undrained
     from .execution.projects import PROJECT_HELP, Selection
     from .execution.runner import find_backend
     from .execution.session import Progress, confirm, session
@@ -78,6 +79,7 @@ _HELPERS = {
     "fail_over": ("catch_up", "require_lost_service", "restore_elsewhere"),
     "execution.changes": ("INSTRUCTION_HELP", "INSTRUCTIONS", "Instructions"),
     "execution.host_work": ("feed_service", "is_host_up", "reboot_host", "require_backup"),
+    "execution.maintenance": ("await_health", "list_hosts", "patch_host", "require_undrained"),
     "execution.projects": ("PROJECT_HELP", "Selection"),
     "execution.runner": ("find_backend",),
     "execution.session": ("Progress", "confirm", "session"),
@@ -107,16 +109,18 @@ class Step:
     - ``does``: a description of the step.
     - ``run``: the function that performs the step. It stops the runbook by raising `Exit` if a test fails or
       something is wrong, and `OverweaveError` if it can't do its work.
+    - ``preview``: a function that shows what the step would do, and changes nothing.
     """
 
     name: str
     does: str
     run: Callable[[], object]
+    preview: Callable[[], object] = lambda: None
 
 
 def follow(steps: Sequence[Step], begin: str = "", *, dry_run: bool = False) -> None:
     """Run a runbook's steps in order, starting at the step named ``begin`` if given. A ``dry_run`` only
-    prints them.
+    prints them, with their previews.
 
     A step's error is re-raised with a note on where the runbook stopped and how to resume. Raises
     `UsageError` if ``begin`` names no step.
@@ -136,6 +140,7 @@ def follow(steps: Sequence[Step], begin: str = "", *, dry_run: bool = False) -> 
         line = f"step {number} of {len(steps)}, {step.name}: {step.does}"
         if dry_run:
             terminal.console().print(line)
+            step.preview()
             continue
         progress("", line)
         try:

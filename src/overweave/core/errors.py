@@ -19,7 +19,7 @@
     +-- GossipError          5   an engine's gossip port gave no usable answer
     +-- DeadlineExceeded     6   a condition did not come true in time
     +-- FleetError           *   several of these, on several hosts; the highest exit code
-    +-- Interrupted        130   Ctrl-C or SIGTERM
+    +-- Interrupted        130   Ctrl-C, SIGTERM or SIGHUP
 
 Exit code 1 is not an error: the work was done, and the proof failed.
 """
@@ -189,7 +189,7 @@ class DeadlineExceeded(OverweaveError):
 
 
 class Interrupted(OverweaveError):
-    """The run was stopped by Ctrl-C or SIGTERM."""
+    """The run was stopped by Ctrl-C, SIGTERM or SIGHUP."""
 
     exit_code = 130
 

@@ -10,6 +10,16 @@ def format_count(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
+def format_size(size: int | None) -> str:
+    """Return a number of bytes with its unit; "-" for an unknown one."""
+    if size is None:
+        return "-"
+    for unit, factor in (("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 20)):
+        if size >= factor:
+            return f"{size / factor:.1f} {unit}"
+    return f"{size >> 10} kB"
+
+
 def join_first_items(items: Sequence[str], limit: int, separator: str = ", ") -> str:
     """Join the first ``limit`` items and count the rest, as in ``a, b and 3 more``."""
     return separator.join(items[:limit]) + (f" and {len(items) - limit} more" if len(items) > limit else "")

@@ -159,6 +159,11 @@ def render_restore_container(name: str) -> str:
     return _RESTORE_CONTAINER.format(name=shlex.quote(name), aside=shlex.quote(name + ASIDE_SUFFIX))
 
 
+def render_start_containers(ids: Sequence[str]) -> str:
+    """Return a line for a rollback script that starts those of some containers that still exist."""
+    return f'sh "${{0%/*}}/take-back" start {shlex.join(ids)}\n'
+
+
 def render_undo_call(function: str, more: str = "") -> str:
     """Return a line for a rollback script that calls a shell function of undo-made.sh.
 

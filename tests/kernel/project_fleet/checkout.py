@@ -8,6 +8,7 @@ from pathlib import Path
 
 MOUNTS = ("data:/data", "other:/data", "/mnt/pg:/data", "./pg:/data", "")
 """Of the database. Without one, its image gives it an anonymous volume."""
+HIDING_CHANGES = ("target", "outer folder", "inner mount", "image")
 NETWORK = "shop_default"
 
 
@@ -31,11 +32,20 @@ def write_blog(folder, version):
     (folder / "compose.yaml").write_text(json.dumps({"services": services, "networks": networks}))
 
 
+def write_backup(folder, source):
+    """Write a project that reads a path of the host, or a volume of the shop."""
+    folder.mkdir(exist_ok=True)
+    services = {"backup": {"image": "bak", "volumes": [f"{source}:/backup:ro"]}}
+    volumes = {} if source.startswith("/") else {source: {"name": f"shop_{source}", "external": True}}
+    (folder / "compose.yaml").write_text(json.dumps({"services": services, "volumes": volumes}))
+
+
 @dataclass
 class Checkout:
     """A shop with a database, a job, an api that starts first, and a reader of the uploads.
 
-    ``fault`` makes the release fail: "api" never gets healthy, and "migrate" exits with 1.
+    ``fault`` makes the release fail: "api" never gets healthy, and "migrate" exits with 1. ``hiding`` is one
+    of the `HIDING_CHANGES` of the database.
     """
 
     folder: Path
@@ -44,6 +54,17 @@ class Checkout:
     version: int = 1
     db_version: int = 1
     fault: str = ""
+    hiding: str = ""
+
+    def _describe_hiding(self):
+        source, volumes = self.mount.partition(":")[0], [self.mount] * bool(self.mount)
+        return {
+            "": {},
+            "target": {"volumes": [f"{source}:/pg"] if source else ["/pg"], "image": "web"},
+            "outer folder": {"volumes": [f"{source.rpartition('/')[0] or source}:/data"] * bool(source)},
+            "inner mount": {"volumes": [*volumes, "/data/inner"]},
+            "image": {"image": "db-inner"},
+        }[self.hiding]
 
     def write(self):
         environment = {"VERSION": str(self.version)}
@@ -63,6 +84,5 @@ class Checkout:
             },
             "reader": {"image": "web", "volumes": ["./www:/www:ro"], "environment": environment},
         }
-        write_project(
-            self.folder, self.service, self.mount, others, environment={"VERSION": str(self.db_version)}
-        )
+        more = {"environment": {"VERSION": str(self.db_version)}, **self._describe_hiding()}
+        write_project(self.folder, self.service, self.mount, others, **more)

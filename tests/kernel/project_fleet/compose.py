@@ -179,8 +179,8 @@ class Compose:
     def _make_mounts(self, config, old, own_volumes):
         """Yield the mounts, and add the new anonymous volumes to ``own_volumes``."""
         wanted = {mount["target"]: mount for mount in config.get("volumes", ())}
-        if self.engine.declares_volume(config["image"]):
-            wanted.setdefault("/data", {"type": "volume"})
+        for target in self.engine.list_image_volumes(config["image"]):
+            wanted.setdefault(target, {"type": "volume"})
         for secret in config.get("secrets", ()):
             source = self.model["secrets"][secret["source"]]["file"]
             wanted[secret["target"]] = {"type": "bind", "source": source, "read_only": True}

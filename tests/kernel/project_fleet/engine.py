@@ -20,11 +20,13 @@ from tests.kernel.project_fleet.options import parse_options
 from tests.kernel.project_fleet.sandbox import Sandbox
 
 DOCKER_ROOT = "/srv/docker"
-VOLUME_MARK = "da7a"
-"""The end of the ID of an image that declares a volume, by which it keeps that under any tag."""
+VOLUMES = {"-volume": ("da7a", "/data"), "-inner": ("1aae", "/data/inner"), "-state": ("57a7", "/state")}
+"""By the end of an image's name: the end of its ID, by which it keeps its volume under any tag, and that."""
 OPTIONS = {
+    "container inspect": "--format=",
     "events": "--since= --until= --filter= --format=",
     "exec": f"{EXEC_OPTIONS} --env-file=",
+    "inspect": "--type= --format=|-f=",
     "load": "--quiet",
     "logs": "--tail=",
     "pull": "--platform=",
@@ -49,7 +51,7 @@ class Engine:
     while it runs; `Container` says how one fails, or ends. ``on_command`` gets the words of each command
     before it is run, and may raise `DockerError`. ``on_inspect`` gets each container that is inspected.
 
-    An image whose name ends in ``-volume`` declares the volume /data. Any image can be pulled, unless the
+    `VOLUMES` has the images that declare one. Any image can be pulled, unless the
     engine ``fails_to_pull``. Containers get addresses only in the ``networks`` that a test has added.
     """
 
@@ -92,7 +94,8 @@ class Engine:
                 return [{"Id": key, "RepoTags": self._list_tags(key)} for key in sorted(self.stored)]
             case ["images", *name, "json"]:
                 key = self.find_image("/".join(name))
-                fields = {"Id": key, "RootFS": {"Layers": [key]}, "Config": {}, "Architecture": "amd64"}
+                config = {"Volumes": {target: {} for target in self.list_image_volumes(key)} or None}
+                fields = {"Id": key, "RootFS": {"Layers": [key]}, "Config": config, "Architecture": "amd64"}
                 return fields | {"RepoTags": self._list_tags(key)} if key else None
             case ["networks"]:
                 return [network.describe(self.name) for network in self.networks.values()]
@@ -134,7 +137,11 @@ class Engine:
         self.on_command(words)
         if words[0] == "compose":
             return run_compose(self, folder, words[1:], environment or {})
-        verb = " ".join(words[: (length := 2 if words[0] in ("volume", "system", "buildx") else 1)])
+        if words[0] in ("version", "info", "network"):
+            return ""  # A rollback only asks whether the engine answers, and finds no network to remove.
+        verb = " ".join(
+            words[: (length := 2 if words[0] in ("volume", "system", "buildx", "container") else 1)]
+        )
         options, names = parse_options(words[length:], OPTIONS.get(verb, ""))
         match [verb, *names]:
             case ["start", _, *_]:
@@ -148,6 +155,9 @@ class Engine:
             case ["rm", _, *_]:
                 ids = names if "force" in options else [self.find_container(name).id for name in names]
                 self.remove_containers(ids, volumes="volumes" in options, force="force" in options)
+            case ["container inspect" | "inspect", name]:
+                state = self.find_container(name).state
+                return state if options["format"] == ["{{.State.Status}}"] else ""
             case ["logs", name]:
                 return self.find_container(name).log
             case ["events"] if options["filter"][1:] == ["event=die"]:
@@ -219,13 +229,20 @@ class Engine:
     def _list_tags(self, key):
         return sorted(name for name, own in self.images.items() if own == key)
 
-    def declares_volume(self, image):
-        return image.partition(":")[0].endswith("-volume") or self.find_image(image).endswith(VOLUME_MARK)
+    def list_image_volumes(self, image):
+        name, key = image.partition(":")[0], self.find_image(image)
+        marked = [target for mark, target in VOLUMES.values() if key.endswith(mark)]
+        return marked or [target for end, (_, target) in VOLUMES.items() if name.endswith(end)]
+
+    def hang_up(self):
+        """Stand in for the tool's client, which has no connection here."""
 
     def pull_image(self, image):
         if self.fails_to_pull:
             raise DockerError(f"the registry of {image} does not answer")
-        end = VOLUME_MARK if self.declares_volume(image) else "0000"
+        end = next(
+            (mark for end, (mark, _) in VOLUMES.items() if image.partition(":")[0].endswith(end)), "0000"
+        )
         self.images[image] = f"sha256:{hashlib.sha256(image.encode()).hexdigest()[:60]}{end}"
 
     def _remove_image(self, name):

@@ -15,7 +15,14 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.kernel.project_fleet.checkout import MOUNTS, NETWORK, Checkout, write_blog
+from tests.kernel.project_fleet.checkout import (
+    HIDING_CHANGES,
+    MOUNTS,
+    NETWORK,
+    Checkout,
+    write_backup,
+    write_blog,
+)
 from tests.kernel.project_fleet.clients import Clients
 from tests.kernel.project_fleet.compose_files import DockerError
 from tests.kernel.project_fleet.hosts import Host
@@ -53,7 +60,15 @@ WEIGHTS = {
 if not IS_FORMER:
     WEIGHTS |= {"run_down": 1, "prune_copies": 1, "run_fail_over": 2, "run_restart": 1}
     WEIGHTS |= {"crash_container": 2, "recreate_by_hand": 2, "run_by_hand": 2, "restart_engine": 1}
+    WEIGHTS |= {"hide_data": 3, "share_data": 2}
 STATELESS = ("api", "blog")
+
+
+def locate_path(container, path):
+    """Return the host's path for one in a container; a missing one if nothing is mounted there."""
+    around = (mount for mount in container.mounts if f"{path}/".startswith(f"{mount['Destination']}/"))
+    mount = max(around, key=lambda mount: len(mount["Destination"]), default=None)
+    return mount["Source"] + path.removeprefix(mount["Destination"]) if mount else "/srv/nothing"
 
 
 class History(Operator):
@@ -176,6 +191,54 @@ class History(Operator):
         if self.random.random() < 0.6:
             self.run_up(["up"])
             self.run_rollback()
+
+    def find_database(self):
+        """Return the host and the container of the only database, if all is in order."""
+        running = self.list_running("db") if self.is_settled and not self.away else []
+        is_current = len(running) == 1 and running[0][1].service == self.checkout.service
+        return running[0] if is_current else (None, None)
+
+    def hide_data(self):
+        """Deploy a change after which the database may not find its rows, and answer no refusal."""
+        host, container = self.find_database()
+        if not host:
+            return
+        self.checkout.hiding = self.random.choice(HIDING_CHANGES)
+        self.log.append(f"the database gets another {self.checkout.hiding}")
+        rows = {"/data": self.put_file(host, source := container.mounts[0]["Source"], "row")}
+        rows["/data/inner"] = self.put_file(host, f"{source}/inner", "row")
+        self.checkout.write()
+        ending = self._run_once(["up"], cuts=0)
+        self.checkout.hiding = ""
+        self.checkout.write()
+        for at, found in self.list_running("db"):
+            for path, row in rows.items():
+                if row not in at.read_files(locate_path(found, path)).values():
+                    self.broken.append(f"the database no longer sees {row} in {path}")
+        if ending != REFUSED:
+            self.is_settled = False
+            self.run_up(["up"])
+
+    def share_data(self):
+        """Let another project read the database's place during a move or a drain."""
+        (host, container), source = self.find_database(), self.checkout.mount.partition(":")[0]
+        if not host or source in ("", "./pg") or container.mounts[0]["Source"] != self.create_place(host):
+            return
+        write_backup(self.folder.with_name("bak"), source)
+        if self._run_once(["up", "--project", "bak", f"--place=backup={host.name}"], cuts=0) != DONE:
+            return
+        other = self.random.choice([at for at in self.hosts if at is not host])
+        move = ["up", f"--place={container.service}={other.name}"]
+        words = [*self.random.choice((move, ["drain", host.name])), "--move-data"]
+        self.drained += [host.name] * (words[0] == "drain")
+        if (ending := self._run_once(words, cuts=0)) == DONE:
+            self.examine_success(was_settled=True)
+        self.is_settled &= ending in (DONE, REFUSED)
+        if (hosts := [at for at, _ in self.list_running("backup")]) != [
+            at for at, _ in self.list_running("db")
+        ]:
+            self.broken.append(f"the backup on {[at.name for at in hosts]} has lost the database")
+        tool.run_steps(self.hosts, tool.list_down_steps(self.hosts, volumes=True, spared=["shop", "blog"]))
 
     def prune_images(self):
         """Run `docker system prune -af` on all hosts."""
@@ -451,7 +514,7 @@ class History(Operator):
         self.log.append(f"down, volumes: {volumes}")
         with contextlib.suppress(OverweaveError):
             steps = tool.list_down_steps(
-                self.present, volumes=volumes, spared=["blog"], has_all_hosts=not self.away
+                self.present, volumes=volumes, spared=["blog", "bak"], has_all_hosts=not self.away
             )
             if self.run_plan(steps) and not self.away:
                 self.clients.examine_down("shop", self.hosts)

@@ -18,10 +18,18 @@ from tests.kernel.project_fleet.containers import Script
 from tests.kernel.project_fleet.engine import Engine
 
 from overweave.core.command import Command, CommandResult
+from overweave.core.errors import CommandFailed
 from overweave.remote.agent import LOADER
 
 FOLDERS = ("/srv", "/mnt")
-KEEPER = 'for folder in /srv /mnt /run; do mount -t tmpfs none "$folder"; done; echo; exec cat'
+KEEPER = """\
+for folder in /srv /mnt /run /var/lib; do mount -t tmpfs none "$folder"; done
+mkdir -p /run/etc/systemd/system/multi-user.target.wants /run/etc.work
+mount -t overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/etc.work none /etc
+echo
+exec cat
+"""
+"""The undo records of a move are in /var/lib and /etc."""
 DOCKER = """\
 #!/bin/bash
 exec 3<>/dev/tcp/127.0.0.1/PORT
@@ -109,11 +117,13 @@ class Program:
                 self.process.kill()
             self.close()
             raise
-        self.process.stdin.write(data)
-        self.process.stdin.flush()
+        with _fail_like_a_channel():
+            self.process.stdin.write(data)
+            self.process.stdin.flush()
 
     def recv(self, size):
-        return os.read(self.process.stdout.fileno(), size)
+        with _fail_like_a_channel():
+            return os.read(self.process.stdout.fileno(), size)
 
     def close(self):
         """End the connection, and wait until the program has ended its step."""
@@ -122,6 +132,15 @@ class Program:
             self.process.stdin.close()
         finally:
             self.process.wait()
+
+
+@contextlib.contextmanager
+def _fail_like_a_channel():
+    """Another thread may have closed the stream."""
+    try:
+        yield
+    except ValueError as e:
+        raise OSError(e) from e
 
 
 class Host:
@@ -148,7 +167,8 @@ class Host:
             (programs / program).write_text(DOCKER.replace("PORT", str(commands.server_address[1])))
             (programs / program).chmod(0o755)
         (programs / "python3.8").symlink_to(os.path.realpath(sys.executable))
-        (programs / "systemctl").symlink_to("/bin/true")
+        for program in ("systemctl", "journalctl", "logger"):
+            (programs / program).symlink_to("/bin/true")
 
     def _open(self, words, **streams):
         command = ("nsenter", f"--mount=/proc/{self._keeper.pid}/ns/mnt", *words)
@@ -157,8 +177,17 @@ class Host:
         )
 
     def do(self, script):
+        """Run a test's script, or a change of the tool."""
+        if isinstance(script, Command):
+            if not (result := self.run(script.words, stdin=script.stdin_bytes())).ok:
+                raise CommandFailed(str(script), result.status, result.output, host=self.name)
+            return result
         with self._open(("sh", "-ec", script)) as process:
             assert process.wait() == 0, script
+        return None
+
+    def remove_rsync(self):
+        (self.root / "run/bin/rsync").symlink_to("/bin/false")
 
     def run(self, words, *, stdin=b""):
         """Run a program, as `LabHost.run` does."""
@@ -183,7 +212,8 @@ class Host:
     def wipe(self):
         """Reinstall the host."""
         self.engine.stop_all()
-        self.do("umount /mnt/pg /srv/docker 2> /dev/null || :; find /srv /mnt -mindepth 1 -delete")
+        self.do("umount /mnt/pg /srv/docker 2> /dev/null || :; find /srv /mnt /var/lib -mindepth 1 -delete")
+        (self.root / "run/bin/rsync").unlink(missing_ok=True)
         on_start, self.engine = self.engine.on_start, Engine(self.name, self.root)
         self.engine.on_start = on_start
 

@@ -100,7 +100,7 @@ class Operator(Witness):
             if plan.steps and not self.cut_step and self.random.random() < cuts:
                 # The order of some steps follows that of a set, and a seed must give the same history.
                 choices = sorted(plan.steps, key=lambda step: (step.host, str(step)))
-                copies = [step for step in choices if str(step).startswith("copy and verify")]
+                copies = [step for step in choices if re.match("copy .*(verify|in use|meanwhile)", str(step))]
                 self.cut_step = self.random.choice(
                     copies if copies and self.random.random() < 0.4 else choices
                 )
@@ -115,7 +115,9 @@ class Operator(Witness):
         except OverweaveError as e:
             self.log.append(f"    at {self.cut_step}: {e}" if self.cut_step else f"    {e}")
             self.error, failures = e, getattr(e, "failures", [e])
-            if not steps and all(isinstance(failure, Refused | UsageError) for failure in failures):
+            # A new image's volumes are known only after some steps.
+            is_early = not steps or "would no longer" in str(e)
+            if is_early and all(isinstance(failure, Refused | UsageError) for failure in failures):
                 return REFUSED
             if any(isinstance(failure, ConnectionProblem) for failure in failures):
                 return CUT

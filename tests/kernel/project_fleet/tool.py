@@ -19,6 +19,8 @@ from overweave.projects.check.placements import check_placements
 from overweave.projects.daily.control import plan_start
 from overweave.projects.daily.down import plan_down
 from overweave.projects.data.listing import list_data
+from overweave.projects.hosts.drain import survey_sharing
+from overweave.projects.hosts.staying import Staying
 from overweave.projects.planning.intent import Restore
 from overweave.projects.survey.facts import survey_drains, survey_fleet, survey_started_projects
 from overweave.remote.steps.context import StepContext
@@ -49,7 +51,9 @@ def _make_change(session, source, words):
         case "drain" if values["undo"]:
             return kinds.for_undrain(survey, values["host"], instructions)
         case "drain":
-            return kinds.for_drain(survey, values["host"], values["to"], instructions)
+            sharing = survey_sharing(session, kinds.find_present_host(survey, values["host"]))
+            staying = Staying(values["stay"], values["stay_published"], sharing)
+            return kinds.for_drain(survey, values["host"], values["to"], staying, instructions)
         case "runbook.fail-over":
             restore = Restore(values["service"], Path(values["backup"]), values["restore"])
             return kinds.for_fail_over(survey, values["host"], values["to"], restore, instructions)

@@ -11,6 +11,7 @@ from overweave.core.errors import Refused, UsageError
 from overweave.inventory.load import parse_fleet
 from overweave.projects.change.answers import parse_places
 from overweave.projects.data.choices import Choices
+from overweave.projects.data.transfers import Convoy
 from overweave.projects.planning.decisions import Surroundings, decide_project
 from overweave.projects.planning.intent import Intent
 from overweave.projects.planning.obstacles import find_name_clashes
@@ -52,7 +53,7 @@ def make_host(*running, **record):
 def plan_for_states(bundle, states, **intent):
     """Plan for hosts that have all files already."""
     decisions = decide_project(bundle, states, Intent(**intent), Surroundings())
-    return plan_project(Packer(decisions), dict.fromkeys(states, FileChanges()))
+    return plan_project(Packer(decisions), dict.fromkeys(states, FileChanges()), Convoy())
 
 
 def test_service_stays_where_it_runs_and_new_one_follows_its_tie_or_takes_the_first_host(shop):

@@ -5,9 +5,15 @@ A key is ``volume:NAME``, ``path:PATH`` or ``anonymous:SERVICE:TARGET``.
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
 VOLUME, PATH, ANONYMOUS = "volume", "path", "anonymous"
+SYSTEM_PATH = re.compile(
+    r"/(etc|usr|var|run|var/run)?$|/(dev|lib|proc|sys|usr/(s?bin|lib|share)|var/lib/docker|etc/ssl/certs)(/|$)"
+    r"|/etc/(localtime|timezone|hosts|hostname|passwd|group|machine-id|resolv\.conf|os-release)$|.*/docker\.sock$"
+)
+"""What every host has, and no service uses to hand data to another."""
 
 
 class DataKey(NamedTuple):

@@ -41,12 +41,13 @@ class Holder(NamedTuple):
 
 class Needs(TypedDict):
     """What the services need of a host: free `Ports`, free containers' ``names``, and existing ``paths`` and
-    ``volumes``."""
+    ``volumes``. Docker would create the ``mounted`` paths, as empty folders."""
 
     ports: Sequence[tuple[str, int, int, str]]
     paths: Sequence[str]
     names: Sequence[str]
     volumes: Sequence[str]
+    mounted: Sequence[str]
 
 
 class Inputs(TypedDict):
@@ -63,12 +64,14 @@ class HostImage(NamedTuple):
     - ``content``: its architecture, a colon, and a digest of its layers and settings. Unlike the ID, this is
       the same in both kinds of image store.
     - ``fetched``: when it was last pulled or tagged, in seconds since the epoch.
+    - ``volumes``: the targets that it declares by VOLUME.
     """
 
     id: str = ""
     content: str = ""
     created: str = ""
     fetched: float = 0
+    volumes: Sequence[str] = ()
 
     @property
     def architecture(self) -> str:

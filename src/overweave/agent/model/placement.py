@@ -55,6 +55,7 @@ class CopyDetails(TypedDict, total=False):
     - ``volume``: the name of an anonymous volume; ``is_named`` if the override mounts it by that name.
     - ``seal``: its fingerprint when it was copied or left, and the checksum of the copy, if there was one.
     - ``lineage``: the parts of the seal of each move that has led to it, or has copied it.
+    - ``is_awaited``: a move has begun to copy to this host.
     """
 
     mount_point: str
@@ -64,6 +65,7 @@ class CopyDetails(TypedDict, total=False):
     is_named: bool
     seal: list[str]
     lineage: list[str]
+    is_awaited: bool
 
 
 class Deployment(TypedDict):
@@ -84,6 +86,7 @@ class Placement(TypedDict):
     - ``fleet_socket``: those that have it in place of Docker's socket.
     - ``separate_data``: those that the inventory lists so.
     - ``data``: by the keys of `ProjectRecord.data`.
+    - ``views``: by service and target, the key of what its files mount, and the path within that.
     - ``behind``: the hosts of each service that a run has skipped.
     - ``abandoned``: the hosts that each service has left while they were away. They may still run it.
     """
@@ -97,6 +100,7 @@ class Placement(TypedDict):
     separate_data: list[str]
     is_down: bool
     data: dict[str, DataPlace]
+    views: dict[str, dict[str, list[str]]]
     behind: dict[str, list[str]]
     abandoned: dict[str, list[str]]
 
@@ -180,9 +184,11 @@ class RecordFields(TypedDict, total=False):
 
 
 class Drain(TypedDict):
-    """The mark of a drained host. ``former`` has the hosts that each service had before, by project."""
+    """The mark of a drained host. By project, ``former`` has the hosts that each service had before, and
+    ``stopped`` the services that did not run then."""
 
     former: dict[str, dict[str, list[str]]]
+    stopped: dict[str, list[str]]
 
 
 class ServiceContainer(NamedTuple):
@@ -222,6 +228,7 @@ def make_empty_record() -> ProjectRecord:
         separate_data=[],
         is_down=False,
         data={},
+        views={},
         behind={},
         abandoned={},
     )
@@ -297,9 +304,10 @@ def advise_on_damage(project: str, damage: str) -> str:
 def parse_drain(text: str) -> Drain:
     """Return the mark in a host's `DRAIN_FILE`. A damaged one still marks the host."""
     try:
-        return Drain(former=dict(json.loads(text)["former"]))
+        saved = json.loads(text)
+        return Drain(former=dict(saved["former"]), stopped=dict(saved.get("stopped", {})))
     except (ValueError, LookupError, TypeError):
-        return Drain(former={})
+        return Drain(former={}, stopped={})
 
 
 def is_within(path: str, folder: str) -> bool:

@@ -14,12 +14,13 @@ from overweave.agent.model.placement import LEFT, OWN, is_anonymous, is_host_pat
 from .data import NOT_DATA, locate_unfinished, measure_size
 from .frames import Failure
 from .places import (
+    MountIndex,
     Place,
     compute_fingerprint,
+    index_mounts,
     inspect_data,
     is_shared,
     list_data_keys,
-    list_users,
     locate_data,
 )
 from .project import HostProject, run_program
@@ -40,7 +41,7 @@ class Claim(NamedTuple):
 
 def _list_claims(project: HostProject) -> list[Claim]:
     records, damage = read_records()
-    others = (HostProject(name) for name in records if name != project.name)
+    others = (HostProject(name, project.engine) for name in records if name != project.name)
     return [Claim(name, Place(""), UNREADABLE) for name in damage] + [
         Claim(other.name, locate_data(other, key), mark)
         for other in others
@@ -65,42 +66,45 @@ def _list_asides(path: str) -> list[str]:
 
 def inspect_copies(project: HostProject) -> dict[str, Any]:
     """Return the fields of the tool's `DataState` by key. Unlike `list_copies`, this measures nothing."""
-    marks = project.record["data"]
+    marks, index = project.record["data"], index_mounts(project)
     return {
-        key: inspect_data(project, key, checks_seal=marks.get(key) != LEFT) for key in list_data_keys(project)
+        key: inspect_data(project, index, key, checks_seal=marks.get(key) != LEFT)
+        for key in list_data_keys(project)
     }
 
 
 def list_copies(project: HostProject) -> dict[str, Any]:
     """Return the fields of the tool's `DataState` and `Extent` by key."""
-    found, claims = {}, _list_claims(project)
+    found, claims, index = {}, _list_claims(project), index_mounts(project)
     # A path of the host that no service has used here is none of the project's.
-    for key in (
-        key for key in list_data_keys(project) if key in project.record["data"] or not is_host_path(key)
-    ):
+    keys = {key for key in list_data_keys(project) if key in project.record["data"] or not is_host_path(key)}
+    keys.update(key for key, details in project.record["details"].items() if details.get("is_awaited"))
+    for key in sorted(keys):
         place = locate_data(project, key)
         path, is_local = place.path, bool(place.path) and not is_shared(key, place)
         unfinished = [locate_unfinished(path)] if is_local and os.path.isdir(locate_unfinished(path)) else []
         asides = _list_asides(path) if is_local else []
-        needed_by = _find_need(project, key, place, claims) if is_local else ""
+        needed_by = _find_need(project, index, key, place, claims) if is_local else ""
         idle = [*asides, path] if is_local and not needed_by else asides
+        details = project.record["details"].get(key, {})
         extent = {
             "size": measure_size(path) if is_local else None,
             "asides": {aside: measure_size(aside) for aside in asides},
             "unfinished": {folder: measure_size(folder) for folder in unfinished},
             "needed_by": needed_by,
             "fingerprints": {top: compute_fingerprint(top) for top in idle},
-            "lineage": project.record["details"].get(key, {}).get("lineage", []),
+            # Before there was a lineage, a move left only the seal.
+            "lineage": [*details.get("lineage", []), *filter(None, details.get("seal", [])[1:])],
             "left_by": sorted({claim.project for claim in claims if _overlaps(place, claim.place)}),
             "is_external": bool(place.volume and path) and not _is_own_volume(project, key, place),
         }
-        found[key] = inspect_data(project, key), extent
+        found[key] = inspect_data(project, index, key), extent
     return found
 
 
-def _find_need(project: HostProject, key: str, place: Place, claims: list[Claim]) -> str:
+def _find_need(project: HostProject, index: MountIndex, key: str, place: Place, claims: list[Claim]) -> str:
     """Return what still needs a place, whatever its mark says; "" for nothing."""
-    if users := list_users(project, place):
+    if users := index.list_users(place):
         return get_name(users[0][0])
     if is_within(project.record["folder"], place.path):
         return "the project's Compose files"
@@ -125,7 +129,9 @@ def remove_copy(project: HostProject, key: str, path: str, fingerprint: str) -> 
     if not is_main and path not in (*_list_asides(place.path), locate_unfinished(place.path)):
         raise Failure(f"{path} is no copy of {key}")
     claims = _list_claims(project) if is_main else []
-    if needed_by := _find_need(project, key, place if is_main else Place(path), claims):
+    if needed_by := _find_need(
+        project, index_mounts(project), key, place if is_main else Place(path), claims
+    ):
         raise Failure(f"{path} is needed by {needed_by}")
     if path != locate_unfinished(place.path) and compute_fingerprint(path) != fingerprint:
         raise Failure(f"{path} has changed since it was listed", "", "`overweave data` shows its state")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import json
 import os
 import shutil
 import stat
@@ -30,8 +29,8 @@ from overweave.agent.model.shipping import (
     encode_manifest,
 )
 
-from .frames import CHUNK_BYTES, NEED, NOTE, Failure, read_frame, send_frame
-from .origins import has_files, set_aside, walk_paths
+from .frames import CHUNK_BYTES, NOTE, Failure, send_frame
+from .origins import UNFINISHED, has_files, set_aside, walk_paths
 from .places import Place, check_seal, compute_fingerprint, is_shared, locate_data, require_unused
 from .project import HostProject, receive_input, run_program, send_output, start_program
 from .state import LABEL
@@ -40,12 +39,11 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 TAR = ("tar", "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*", "--blocking-factor=128")
-UNFINISHED = ".overweave-unfinished"
 NOT_DATA = ("lost+found", UNFINISHED)
 """These names at the top of a folder are not copied."""
 
 
-class SentData(TypedDict):
+class SourceData(TypedDict):
     """``seal`` is as in `CopyDetails`, and ``shipped`` has the manifest's entries, by relative path."""
 
     seal: list[str]
@@ -63,17 +61,10 @@ def measure_size(path: str) -> int:
     return int((run_program("", "du", "-sB1", "--", path) or "0").split()[0]) if os.path.lexists(path) else 0
 
 
-def measure_data(project: HostProject, key: str, paths: RecordFields) -> int:
-    """Return the size of some data. ``paths`` are fields that the record is about to get."""
-    project.set_fields(paths)
-    _require_gnu_tar()
-    return measure_size(locate_data(project, key).path)
-
-
 def require_room(project: HostProject, sizes: dict[str, int], paths: RecordFields) -> None:
     """Raise `Failure` unless the data fits beside all that is there."""
     project.set_fields(paths)
-    _require_gnu_tar()
+    require_gnu_tar()
     needed: dict[int, int] = {}
     for key, size in sizes.items():
         if path := locate_data(project, key).path:
@@ -89,14 +80,16 @@ def require_room(project: HostProject, sizes: dict[str, int], paths: RecordField
             )
 
 
-def _require_gnu_tar() -> None:
+def require_gnu_tar() -> None:
     if not shutil.which("tar") or "GNU" not in run_program("", "tar", "--version"):
         raise Failure("moving data needs GNU tar, from the package tar")
 
 
 def compute_checksum(top: str) -> str:
-    """Return a digest of the names, owners, modes and contents below a path. tar leaves sockets out."""
+    """Return a digest of the names, owners, modes, contents and hard links below a path. tar leaves sockets
+    out."""
     digest = hashlib.sha256()
+    first_names: dict[tuple[int, int], str] = {}
     for path in walk_paths(top):
         info = os.lstat(path)
         if stat.S_ISSOCK(info.st_mode) or any(is_within(path, f"{top}/{name}") for name in NOT_DATA):
@@ -107,61 +100,106 @@ def compute_checksum(top: str) -> str:
                 while chunk := file.read(CHUNK_BYTES):
                     crc = zlib.crc32(chunk, crc)
             content = f"{info.st_size} {crc}"
+            if (
+                info.st_nlink > 1
+                and (first := first_names.setdefault((info.st_dev, info.st_ino), path)) != path
+            ):
+                content += first[len(top) :]
         digest.update(
             os.fsencode(f"{path[len(top) :]}\0{info.st_mode} {info.st_uid} {info.st_gid} {content}\0")
         )
     return digest.hexdigest()
 
 
-def send_data(project: HostProject, key: str) -> SentData:
-    """Stream the data as an archive. Return its seal, and which of its files were shipped."""
-    place = locate_data(project, key)
-    path, is_folder = place.path, os.path.isdir(place.path)
-    require_unused(project, place, allows_readers=True)
-    fingerprint = compute_fingerprint(path)
-    labels = (
-        project.engine.get(f"/volumes/{place.volume}")["Labels"] if parse_key(key).kind == VOLUME else None
+def split_path(path: str) -> tuple[str, str]:
+    """Return the folder that has some data, and the data's name in it: "." unless it is a single file."""
+    return (path, ".") if os.path.isdir(path) else os.path.split(path)
+
+
+def read_labels(project: HostProject, key: str) -> dict[str, str]:
+    """Return the labels of a named volume; none for other data."""
+    volume = (
+        project.engine.get(f"/volumes/{parse_key(key).volume}") if parse_key(key).kind == VOLUME else None
     )
-    folder, name = (path, ".") if is_folder else os.path.split(path)
-    send_frame(NEED, {"name": name, "labels": labels or {}, "size": measure_size(path)})
+    return dict((volume or {}).get("Labels") or {})
+
+
+def prepare_copy(project: HostProject, key: str, labels: Mapping[str, str], paths: RecordFields) -> bool:
+    """Make the folder into which data is copied, and return whether it has a base: the remains of an earlier
+    try, or else a duplicate of the outdated copy. A new volume gets these ``labels``."""
+    project.set_fields(paths)
+    path = _create_place(project, key, labels).path
+    project.record["details"].setdefault(key, {})["is_awaited"] = True
+    project.save_record()
+    # Only root may enter the outer folder, since the inner one gets the source's owner and mode.
+    os.makedirs(unfinished := locate_unfinished(path), 0o700, exist_ok=True)
+    os.makedirs(copy := f"{unfinished}/copy", exist_ok=True)
+    is_beside = not is_within(unfinished, path)
+    if is_beside and not os.listdir(copy) and 0 < measure_size(path) < shutil.disk_usage(copy).free:
+        # If this fails, there is only more to send.
+        run_program("", "cp", "--archive", "--reflink=auto", "--", "/".join(split_path(path)), copy)
+    return bool(os.listdir(copy))
+
+
+def send_archive(project: HostProject, key: str) -> None:
+    path = locate_data(project, key).path
+    folder, name = split_path(path)
     options = ("--sparse", "--format=posix", "--anchored", *(f"--exclude=./{name}" for name in NOT_DATA))
     send_output(f"{path} can't be read", *TAR, *options, "-C", folder, "-cf-", "--", name)
-    checksum = compute_checksum(path)
+
+
+def receive_archive(project: HostProject, key: str, labels: Mapping[str, str]) -> None:
+    """Unpack what `send_archive` streams, as an unfinished copy. A new volume gets these ``labels``."""
+    path = _create_place(project, key, labels).path
+    shutil.rmtree(unfinished := locate_unfinished(path), ignore_errors=True)
+    os.makedirs(unfinished, 0o700)
+    os.mkdir(copy := f"{unfinished}/copy")
+    try:
+        receive_input(f"{path} can't be written", *TAR, "-C", copy, "-xpf-")
+    except BaseException:
+        shutil.rmtree(unfinished, ignore_errors=True)
+        raise
+
+
+def describe_source(project: HostProject, key: str) -> SourceData:
+    """Read all of some data that nobody writes to any more, and return what its copy must match."""
+    path = (place := locate_data(project, key)).path
     require_unused(project, place, allows_readers=True)
-    if compute_fingerprint(path) != fingerprint:
-        raise Failure(f"{path} has changed while it was copied")
+    seal = [compute_fingerprint(path), compute_checksum(path)]
     shipped = {name[len(path) :]: entry for name, entry in project.manifest.items() if is_within(name, path)}
     lineage = project.record["details"].get(key, {}).get("lineage", [])
-    return {
-        "seal": [fingerprint, checksum],
-        "shipped": encode_manifest(shipped),
-        "lineage": [*lineage, fingerprint, checksum],
-    }
+    return {"seal": seal, "shipped": encode_manifest(shipped), "lineage": [*lineage, *seal]}
 
 
-def receive_data(project: HostProject, key: str, labels: Mapping[str, str] | None) -> None:
-    """Unpack what `send_data` streams, verify it, and only then put it in its place.
-
-    A new volume gets these ``labels``, or else those of the source.
-    """
-    head = json.loads(read_frame()[1])
-    place = _create_place(project, key, head["labels"] if labels is None else labels)
+def place_copy(project: HostProject, key: str, name: str, source: SourceData, is_last_try: bool) -> bool:
+    """Verify the unfinished copy, and only then put it in its place. Return False if it differs from its
+    source, and may get another try. ``name`` is that of `split_path`."""
+    place = locate_data(project, key)
     path, unfinished = place.path, locate_unfinished(place.path)
-    shutil.rmtree(unfinished, ignore_errors=True)
-    # Only root may enter the outer folder, until the inner one has the source's owner and mode.
-    os.makedirs(unfinished, 0o700)
-    os.mkdir(folder := f"{unfinished}/copy")
-    copy = os.path.normpath(f"{folder}/{head['name']}")
-    try:
-        receive_input(f"{path} can't be written", *TAR, "-C", folder, "-xpf-")
-        with start_program(f"{path} can't be written", "sync", "-f", copy):
-            checksum = compute_checksum(copy)
-        source: SentData = json.loads(read_frame()[1])
-        if checksum != source["seal"][1]:
-            raise Failure(f"the copy of {path} differs from its source")
-        _put_in_place(project, place, copy)
-    finally:
+    copy = os.path.normpath(f"{unfinished}/copy/{name}")
+    with start_program(f"{path} can't be written", "sync", "-f", unfinished):
+        checksum = compute_checksum(copy) if os.path.lexists(copy) else ""
+    if checksum != source["seal"][1]:
+        if not is_last_try:
+            return False
         shutil.rmtree(unfinished, ignore_errors=True)
+        raise Failure(f"the copy of {path} differs from its source")
+    _put_in_place(project, place, copy)
+    shutil.rmtree(unfinished, ignore_errors=True)
+    _record_arrival(project, key, place, source)
+    return True
+
+
+def accept_copy(project: HostProject, key: str, source: SourceData) -> None:
+    """Verify data that the move of another project has put in its place."""
+    place = locate_data(project, key)
+    if not os.path.lexists(place.path) or compute_checksum(place.path) != source["seal"][1]:
+        raise Failure(f"the copy of {place.path or key} differs from its source")
+    _record_arrival(project, key, place, source)
+
+
+def _record_arrival(project: HostProject, key: str, place: Place, source: SourceData) -> None:
+    path = place.path
     if source["shipped"]:
         project.record["writable"] = sorted({*project.record["writable"], path})
         project.save_record()
@@ -172,7 +210,7 @@ def receive_data(project: HostProject, key: str, labels: Mapping[str, str] | Non
     run_program(f"{path} can't be written", "sync", "-f", path)
     project.record["data"][key] = ARRIVED
     project.record["details"][key] = CopyDetails(
-        volume=place.volume, seal=[compute_fingerprint(path), checksum], lineage=source["lineage"]
+        volume=place.volume, seal=[compute_fingerprint(path), source["seal"][1]], lineage=source["lineage"]
     )
     project.save_record()
 
@@ -236,6 +274,10 @@ def renew_place(project: HostProject, key: str, sets_aside: bool) -> None:
 
 
 def seal_data(project: HostProject, key: str, seal: list[str]) -> None:
+    """Record that data was copied. Raises `Failure` if somebody has written to it meanwhile."""
+    require_unused(project, place := locate_data(project, key), allows_readers=True)
+    if compute_fingerprint(place.path) != seal[0]:
+        raise Failure(f"{place.path} has changed while it was copied")
     project.record["details"].setdefault(key, {})["seal"] = seal
     project.record["details"][key].setdefault("lineage", []).extend(seal)
     project.save_record()

@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 REQUEST, ANSWER, FAILED, NOTE, NEED = "request", "answer", "failed", "note", "need"
 BUSY = "busy"
 """A note that matters only until the next one."""
+COPIED = "copied"
+"""How many bytes of some data a transfer has been through."""
 DATA, ERRORS, END, RESIZE = "data", "errors", "end", "resize"
 CHUNK_BYTES = 1 << 18
 IDLE_SECONDS = 300

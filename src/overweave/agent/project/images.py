@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -48,7 +49,13 @@ def inspect_image(project: HostProject, name: str) -> HostImage:
     # A pull does not set this time in every kind of store.
     tagged = (image.get("Metadata") or {}).get("LastTagTime") or ""
     fetched = max(project.record["pulled"].get(name, 0), parse_time(tagged) if tagged > "1971" else 0)
-    return HostImage(image["Id"], digest_content(image), image.get("Created") or "", fetched)
+    declared = (image["Config"] or {}).get("Volumes") or ()
+    volumes = tuple(sorted(os.path.normpath(os.path.join("/", target)) for target in declared))
+    return HostImage(image["Id"], digest_content(image), image.get("Created") or "", fetched, volumes)
+
+
+def list_image_volumes(project: HostProject, image: str) -> Sequence[str]:
+    return inspect_image(project, image).volumes
 
 
 def pull_image(project: HostProject, image: str, platform: str) -> None:

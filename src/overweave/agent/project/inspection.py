@@ -33,7 +33,7 @@ from overweave.agent.model.shipping import WRITABLE
 from .evidence import read_last_words
 from .frames import NEED, read_chunks, send_frame
 from .images import inspect_image
-from .places import ANONYMOUS_NAME, DataReport, inspect_data, list_data_keys, observe_data
+from .places import ANONYMOUS_NAME, DataReport, index_mounts, inspect_data, list_data_keys, observe_data
 from .ports import describe_holder, find_port_holders, is_listening, list_missing_addresses
 from .project import ENVIRONMENT, HostProject, get_login_home
 from .records import read_drain
@@ -67,6 +67,7 @@ class NeedsReport(TypedDict):
     missing_addresses: list[str]
     missing_paths: list[str]
     missing_volumes: list[str]
+    empty_paths: list[str]
 
 
 class ProjectReport(NeedsReport):
@@ -75,7 +76,7 @@ class ProjectReport(NeedsReport):
     record: ProjectRecord
     containers: Sequence[Sequence[Any]]
     data: dict[str, DataReport]
-    images: Mapping[str, tuple[str, str, str, float]]
+    images: Mapping[str, tuple[str, str, str, float, Sequence[str]]]
     inputs: dict[str, str]
     named_images: dict[str, str]
     conflicts: list[tuple[str, str, str]]
@@ -156,6 +157,7 @@ def inspect_project(
     needs: Needs,
     renders: bool,
     networks: Sequence[str],
+    companions: Sequence[str],
 ) -> ProjectReport:
     """Return all that `up` needs to know of a project on this host.
 
@@ -166,6 +168,7 @@ def inspect_project(
     - ``inputs``: by service.
     - ``renders``: the run leaves some services as they are, and needs their present definitions.
     - ``networks``: the names of those in the user's files.
+    - ``companions``: see `inspect_data`.
     """
     record, entries = project.record, list_entries(project.engine, project.name)
     record["folder"] = record["folder"] or folder
@@ -184,12 +187,13 @@ def inspect_project(
                 continue
             if not _adopt_mount(project, key, mount):
                 conflicts.append((service, mount.get("Name") or mount["Source"], mount["Destination"]))
-    signatures = _UserFiles(record)
+    signatures, index = _UserFiles(record), index_mounts(project)
     # The files mount these again, as after the rollback of a renamed volume.
     revived = data.keys() - {key for key, place in record["placement"]["data"].items() if place["hosts"]}
     states = {
         key: inspect_data(
             project,
+            index,
             key,
             data.get(key, WRITABLE),
             signatures if key in data else None,
@@ -198,6 +202,7 @@ def inspect_project(
             or key in expected
             or is_anonymous(key)
             or key in revived,
+            companions=companions,
         )
         for key in sorted({*data, *list_data_keys(project)})
     }
@@ -238,6 +243,7 @@ def _inspect_needs(
     paths: Sequence[str],
     names: Sequence[str],
     volumes: Sequence[str],
+    mounted: Sequence[str],
 ) -> NeedsReport:
     """Return which of the ports and containers' names are taken, and which paths and volumes are missing."""
     entries = project.engine.get("/containers/json?all=1") if ports or names else []
@@ -248,7 +254,17 @@ def _inspect_needs(
         "missing_addresses": list_missing_addresses(wanted),
         "missing_paths": [path for path in paths if not _has_path(project, path)],
         "missing_volumes": [name for name in volumes if not project.engine.get(f"/volumes/{name}")],
+        "empty_paths": [path for path in mounted if _is_empty(locate_mount(project.record, path))],
     }
+
+
+def _is_empty(path: str) -> bool:
+    """Return whether a path is missing, or is a folder such as Docker makes for one that is."""
+    if not os.path.isdir(path):
+        return not os.path.exists(path)
+    with contextlib.suppress(OSError), os.scandir(path) as entries:
+        return not any(entries)
+    return False
 
 
 def _has_path(project: HostProject, path: str) -> bool:

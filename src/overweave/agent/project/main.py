@@ -8,33 +8,60 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-from typing import Any
+import select
+import threading
+from typing import TYPE_CHECKING, Any
 
 from overweave.agent.addresses.holders import hold_addresses, remove_holders
 from overweave.agent.addresses.requests import forget_addresses, survey_addresses, write_addresses
+from overweave.agent.data.requests import find_hidden_data, survey_moves
+from overweave.agent.data.sharing import list_sharing_groups
+from overweave.agent.data.sync import fetch_changes, serve_changes
 from overweave.agent.readiness.waiting import await_services
 from overweave.agent.readiness.watching import watch_services
 
 from .console import attach_docker
 from .control import receive_container_files, send_container_files, start_containers
 from .copies import inspect_copies, list_copies, remove_copy
-from .data import leave_data, measure_data, receive_data, renew_place, require_room, seal_data, send_data
+from .data import (
+    accept_copy,
+    describe_source,
+    leave_data,
+    place_copy,
+    prepare_copy,
+    read_labels,
+    receive_archive,
+    renew_place,
+    require_room,
+    seal_data,
+    send_archive,
+)
 from .files import compare_files, copy_files, delete_unused_files
 from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
 from .image_copies import describe_image, find_image, receive_image, send_image
-from .images import build_images, pull_image
+from .images import build_images, list_image_volumes, pull_image
 from .inspection import inspect_project, read_history, survey_projects
 from .kept_files import inspect_releases, receive_snapshot
 from .one_offs import find_release_image, list_one_offs, remove_one_offs, run_service
-from .project import HostProject, create_root, lock_records
+from .project import HostProject, RememberingEngine, create_root, lock_records
 from .records import mark_host, read_drain, update_record
 from .releases import update_history
 from .replacement import settle_updates
 from .restore import restore_backup
 from .saved_contents import replace_links
 from .scratch import resolve_files, verify_files
-from .services import remove_secrets, remove_services, remove_volumes, start_services, stop_services
+from .services import (
+    create_services,
+    remove_secrets,
+    remove_services,
+    remove_volumes,
+    start_services,
+    stop_services,
+)
 from .snapshots import read_snapshot, save_snapshot, send_saved_files
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 UNLOCKED: tuple[Any, ...] = (
     survey_addresses,
@@ -48,10 +75,16 @@ UNLOCKED: tuple[Any, ...] = (
     remove_one_offs,
     find_release_image,
     survey_projects,
-    send_data,
+    send_archive,
+    serve_changes,
+    describe_source,
+    read_labels,
     send_image,
     describe_image,
-    measure_data,
+    list_image_volumes,
+    survey_moves,
+    find_hidden_data,
+    list_sharing_groups,
     inspect_copies,
     list_copies,
     read_history,
@@ -85,7 +118,12 @@ WRITING: tuple[Any, ...] = (
     seal_data,
     leave_data,
     remove_copy,
-    receive_data,
+    prepare_copy,
+    fetch_changes,
+    receive_archive,
+    place_copy,
+    accept_copy,
+    create_services,
     start_services,
     await_services,
     watch_services,
@@ -98,6 +136,36 @@ WRITING: tuple[Any, ...] = (
     mark_host,
     remove_secrets,
 )
+INSPECTING: tuple[Any, ...] = (
+    inspect_project,
+    inspect_copies,
+    list_copies,
+    survey_moves,
+    find_hidden_data,
+    list_sharing_groups,
+)
+"""Those of the above that may take long, and change nothing."""
+
+
+@contextlib.contextmanager
+def _end_with_tool() -> Iterator[None]:
+    """End this program, and so free its lock, if the tool goes away during the block."""
+    ended, ending = os.pipe()
+
+    def watch_input() -> None:
+        poller = select.poll()
+        poller.register(0, select.POLLRDHUP)
+        poller.register(ended, select.POLLIN)
+        if ended not in dict(poller.poll()):
+            os._exit(0)
+
+    (watcher := threading.Thread(target=watch_input)).start()
+    try:
+        yield
+    finally:
+        os.close(ending)
+        watcher.join()
+        os.close(ended)
 
 
 def main(token: str) -> None:
@@ -112,8 +180,12 @@ def main(token: str) -> None:
             try:
                 if function in WRITING:
                     create_root()
-                with contextlib.nullcontext() if function in UNLOCKED else lock_records():
-                    project = HostProject(name)
+                with contextlib.ExitStack() as stack:
+                    if function in INSPECTING:
+                        stack.enter_context(_end_with_tool())
+                    if function not in UNLOCKED:
+                        stack.enter_context(lock_records())
+                    project = HostProject(name, RememberingEngine() if function in INSPECTING else None)
                     if function in WRITING:
                         replace_links(project)
                     value = function(project, *values, **keywords)

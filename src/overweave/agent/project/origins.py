@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 WRITTEN, CODE, THEIRS = "written", "code", "theirs"
 """The origins of a file. CODE has not changed since it was equal to the user's file, and looks like no data.
 That proves nothing, so it may be updated only if it is kept."""
+UNFINISHED = ".overweave-unfinished"
 
 
 def read_signature(path: str, digests: DigestCache | None = None) -> str:
@@ -87,10 +88,10 @@ def is_of_earlier_release(entry: ShippedFile) -> bool:
 
 
 def walk_paths(top: str) -> Iterator[str]:
-    """Yield a path and all below it, in a fixed order."""
+    """Yield a path and all below it, in a fixed order. A copy that is on its way there is no part of it."""
     yield top
     for folder, folders, files in os.walk(top):
-        folders.sort()
+        folders[:] = sorted(name for name in folders if (folder, name) != (top, UNFINISHED))
         yield from (f"{folder}/{name}" for name in sorted(folders + files))
 
 

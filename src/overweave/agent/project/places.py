@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 from overweave.agent.linux.mounts import Mount, find_mount
@@ -13,6 +14,7 @@ from overweave.agent.model.data_keys import (
     make_anonymous_key,
     parse_key,
 )
+from overweave.agent.model.health import name_service
 from overweave.agent.model.placement import (
     ARRIVED,
     OWN,
@@ -122,9 +124,9 @@ def list_data_keys(project: HostProject) -> list[str]:
 def list_used_keys(project: HostProject, services: Container[str], *, running: bool = False) -> list[str]:
     """Return the keys of the data that the services' containers mount, or only those that are ``running``."""
     entries = [e for e in project.list_entries(services) if e["State"] == "running" or not running]
-    mounts = [mount for entry in entries for mount in entry["Mounts"] or ()]
-    places = ((key, locate_data(project, key)) for key in (list_data_keys(project) if mounts else ()))
-    return [key for key, place in places if any(is_in_place(mount, place) for mount in mounts)]
+    keys = list_data_keys(project) if any(entry["Mounts"] for entry in entries) else []
+    index = MountIndex(entries)
+    return [key for key in keys if index.list_users(locate_data(project, key))]
 
 
 def _is_borrowed(project: HostProject, entry: Any, volume: str, entries: list[Any]) -> bool:
@@ -135,18 +137,26 @@ def _is_borrowed(project: HostProject, entry: Any, volume: str, entries: list[An
     return bool(container and container["HostConfig"].get("VolumesFrom"))
 
 
-def list_users(project: HostProject, place: Place) -> list[tuple[Any, Any]]:
-    """Return each container of the host, running or not, with its mount of the data or of a part of it."""
-    entries = project.engine.get("/containers/json?all=1")
-    return [
-        (entry, mount) for entry in entries for mount in entry["Mounts"] or () if is_in_place(mount, place)
-    ]
+class MountIndex:
+    """The mounts of some containers, by their volume and by each folder in which their source lies."""
+
+    def __init__(self, entries: Iterable[Any]) -> None:
+        self._mounts = [(entry, mount) for entry in entries for mount in entry["Mounts"] or ()]
+        self._numbers: dict[str, list[int]] = {}
+        for number, (_, mount) in enumerate(self._mounts):
+            source = PurePosixPath(os.path.realpath(mount["Source"] or "/"))
+            for name in filter(None, (mount.get("Name"), source, *list(source.parents)[:-1])):
+                self._numbers.setdefault(str(name), []).append(number)
+
+    def list_users(self, place: Place) -> list[tuple[Any, Any]]:
+        """Return each container, running or not, with its mount of the data or of a part of it."""
+        names = (place.path, place.volume, *place.bound)
+        return [self._mounts[n] for n in sorted({n for name in names for n in self._numbers.get(name, ())})]
 
 
-def is_in_place(mount: Any, place: Place) -> bool:
-    if mount.get("Name") and mount["Name"] in (place.volume, *place.bound):
-        return True
-    return bool(place.path) and is_within(os.path.realpath(mount["Source"] or "/"), place.path)
+def index_mounts(project: HostProject) -> MountIndex:
+    """Return the present mounts of all containers of the host."""
+    return MountIndex(project.engine.get("/containers/json?all=1"))
 
 
 def _is_running(entry: Any) -> bool:
@@ -154,7 +164,7 @@ def _is_running(entry: Any) -> bool:
 
 
 def require_unused(project: HostProject, place: Place, *, allows_readers: bool = False) -> None:
-    users = list_users(project, place)
+    users = index_mounts(project).list_users(place)
     if names := {get_name(e) for e, m in users if _is_running(e) and (m["RW"] or not allows_readers)}:
         raise Failure(f"{place.path} is in use by {', '.join(sorted(names))}")
 
@@ -235,10 +245,10 @@ def observe_data(project: HostProject, keys: Iterable[str], *, has_run: bool = F
 
     Only if its service ``has_run`` until now, it may have emptied the place itself.
     """
-    record = project.record
+    record, index = project.record, index_mounts(project)
     for key in keys:
         place = locate_data(project, key)
-        if is_anonymous(key) and key not in record["data"] and list_users(project, place):
+        if is_anonymous(key) and key not in record["data"] and index.list_users(place):
             record["data"][key] = OWN
         is_lost = find_loss(project, key, place, is_running=has_run)
         if record["data"].get(key) != OWN or is_lost or not os.path.exists(place.path):
@@ -253,18 +263,22 @@ def observe_data(project: HostProject, keys: Iterable[str], *, has_run: bool = F
 
 def inspect_data(
     project: HostProject,
+    index: MountIndex,
     key: str,
     kind: str = WRITABLE,
     local: Callable[[str], str | None] | None = None,
     *,
     checks_seal: bool = True,
+    companions: Container[str] = (),
 ) -> DataReport:
-    """Return what lies at a place. ``kind`` and ``local`` are as in `has_own_data`."""
+    """Return what lies at a place. ``kind`` and ``local`` are as in `has_own_data`. The ``companions`` are
+    services of other projects, as PROJECT/SERVICE, that may move along."""
     place, own, strangers = locate_data(project, key), [], set()
-    for entry, mount in list_users(project, place):
+    for entry, mount in index.list_users(place):
+        is_companion = name_service(get_label(entry, "project"), get_label(entry, "service")) in companions
         if (get_label(entry, "project"), get_label(entry, "oneoff")) == (project.name, "False"):
             own.append((get_label(entry, "service"), mount["Destination"], mount["RW"], _is_running(entry)))
-        elif mount["RW"] and _is_running(entry):
+        elif mount["RW"] and _is_running(entry) and not is_companion:
             strangers.add(get_name(entry))
     details, obstacle = project.record["details"].get(key, {}), place.obstacle
     if strangers:

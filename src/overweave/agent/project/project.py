@@ -67,12 +67,25 @@ class ProjectEngine(EngineClient):
         return answer
 
 
+class RememberingEngine(ProjectEngine):
+    """Asks each question once. It is for the requests that change nothing."""
+
+    def __init__(self) -> None:
+        super().__init__(ENGINE_SECONDS)
+        self._answers: dict[str, Any] = {}
+
+    def get(self, path: str) -> Any:
+        if path not in self._answers:
+            self._answers[path] = super().get(path)
+        return self._answers[path]
+
+
 class HostProject:
     """A project's record and files on this host, for one request."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, engine: EngineClient | None = None) -> None:
         self.name = name
-        self.engine: EngineClient = ProjectEngine(ENGINE_SECONDS)
+        self.engine = engine or ProjectEngine(ENGINE_SECONDS)
         try:
             self.record = read_record(name) or make_empty_record()
         except ValueError as e:

@@ -26,7 +26,7 @@ from .files import delete_unused_files
 from .frames import NOTE, send_frame
 from .inspection import digest_inputs
 from .origins import read_signature
-from .places import inspect_data, list_used_keys, locate_data, observe_data
+from .places import index_mounts, inspect_data, list_used_keys, locate_data, observe_data
 from .project import HostProject, create_root, run_program
 from .releases import remove_releases
 from .replacement import Rollout, RolloutOrder, drain_containers, replace_containers
@@ -72,12 +72,7 @@ def start_services(
     rolling = {name: order for name, order in rolling.items() if name not in restarted}
     record["started"].update(services)
     record["deployed"] = deployed
-    for key in data:
-        details = record["details"].setdefault(key, {})
-        if record["data"].get(key) not in (OWN, ARRIVED):
-            details = record["details"][key] = CopyDetails(volume=locate_data(project, key).volume)
-        record["data"][key], details["is_named"] = OWN, key in named
-    project.save_record()
+    _claim_data(project, data, named)
     outdated = {get_label(entry, "service") for entry in project.list_entries(services)} & {
         *record["outdated"]
     }
@@ -95,6 +90,34 @@ def start_services(
     finally:
         observe_data(project, list_used_keys(project, services))
         project.save_record()
+
+
+def _claim_data(project: HostProject, keys: Sequence[str], named: Sequence[str]) -> None:
+    """Mark the data that services are about to get as this host's own."""
+    record = project.record
+    for key in keys:
+        details = record["details"].setdefault(key, {})
+        if record["data"].get(key) not in (OWN, ARRIVED):
+            details = record["details"][key] = CopyDetails(volume=locate_data(project, key).volume)
+        record["data"][key], details["is_named"] = OWN, key in named
+    project.save_record()
+
+
+def create_services(
+    project: HostProject,
+    services: dict[str, Started],
+    inputs: Mapping[str, Inputs],
+    data: Sequence[str],
+    named: Sequence[str],
+) -> None:
+    """Give services their containers as `start_services` does, and start none."""
+    for name, wanted in services.items():
+        wanted["inputs"] = digest_inputs(project, **inputs[name])
+    _claim_data(project, data, named)
+    Starter(project, no_deps=True).run_compose(services, "--no-start")
+    project.record["started"].update(services)
+    observe_data(project, list_used_keys(project, services))
+    project.save_record()
 
 
 def stop_services(project: HostProject, services: Sequence[str]) -> None:
@@ -165,8 +188,9 @@ def _remove_files(project: HostProject) -> None:
     with contextlib.suppress(FileNotFoundError):
         os.unlink(f"{STATE_FOLDER}/{project.name}.digests")
     delete_unused_files(project, [], in_writable_mounts=True)
-    data = project.record["data"]
-    project.record["data"] = kept = {key: data[key] for key in data if inspect_data(project, key)["has_data"]}
+    marks, index = project.record["data"], index_mounts(project)
+    kept = {key: mark for key, mark in marks.items() if inspect_data(project, index, key)["has_data"]}
+    project.record["data"] = kept
     project.record["details"] = {key: seen for key, seen in project.record["details"].items() if key in kept}
     project.save_record()
     if kept:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from typing import TYPE_CHECKING
 
 from overweave.cli.execution.changes import (
     CHANGE_OPTIONS,
@@ -18,20 +19,29 @@ from overweave.cli.execution.inventory_file import find_inventory_file
 from overweave.cli.execution.options import Options, exit_unless
 from overweave.cli.execution.projects import Selection
 from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.core.grouping import group_by_key
 from overweave.inventory.decode import decode_text
 from overweave.inventory.yaml_text import find_key_line
-from overweave.projects.change.kinds import for_drain, for_undrain
-from overweave.projects.change.model import Change, Instructions
+from overweave.projects.change.kinds import find_present_host, for_drain, for_undrain
+from overweave.projects.change.model import Instructions
+from overweave.projects.hosts.drain import survey_sharing
+from overweave.projects.hosts.staying import Staying
 from overweave.projects.survey.facts import survey_started_projects
+
+if TYPE_CHECKING:
+    from overweave.projects.change.plan import ChangePlan
 
 
 @cluster_task(
     section=Section.CHANGE,
     groups=["instructions"],
+    iterable=["stay"],
     help=INSTRUCTION_HELP
     | {
         "host": "the host to empty",
         "to": "the host that takes the services (default: the one that has the fewest)",
+        "stay": "leave this service on the host, with those that are tied to it; repeat it for more",
+        "stay-published": "leave each service there that publishes a port, or is in the host's network",
         "undo": "bring the services back, and let `up` use the host again",
         "leave-data": "let the services go on without the data that is not moved",
     },
@@ -43,39 +53,46 @@ def drain(
     to: str = "",
     undo: bool = False,
     instructions: Instructions = INSTRUCTIONS,
+    stay: list[str] | None = None,
+    stay_published: bool = False,
 ) -> None:
     """
     Move the services of all projects off a host.
 
-    A service starts elsewhere before it stops here; one with data moves only with --move-data. It needs no
-    project files. Until --undo, `up` places nothing on the host.
+    A service starts elsewhere before it stops here; one with data moves only with --move-data. A stopped one
+    stays stopped. It needs no project files. Until --undo, `up` places nothing on the host.
 
     Example: overweave drain web2 --move-data
     """
     with start_run(c, options) as run:
         survey = survey_releases(run, survey_started_projects(run.session), Selection(None, "", None))
-        change = (
-            for_undrain(survey, host, instructions) if undo else for_drain(survey, host, to, instructions)
-        )
+        if undo:
+            change = for_undrain(survey, host, instructions)
+        else:
+            sharing = survey_sharing(run.session, find_present_host(survey, host))
+            change = for_drain(survey, host, to, Staying(stay or (), stay_published, sharing), instructions)
         outcome = perform_change(c, run, change)
         if options.dry_run or not outcome.plan:
             report_plan(run, outcome)
             return
         name = change.cause.host
-        staying = [
-            f"{project.name}/{service}"
-            for project in outcome.planned.projects
-            for service, hosts in project.hosts.items()
-            if name in hosts
-        ]
-        lines = [f"{name} is in use again"] if undo else _describe_drain(c, run, change, staying)
+        lines = [f"{name} is in use again"] if undo else _describe_drain(c, run, outcome.planned)
+        if undo and any(project.moving for project in outcome.planned.projects):
+            lines.append("the moves have left copies of the data; `overweave data --prune` deletes them")
         report_outcome(run, outcome, "drain", lines)
     exit_unless(outcome.is_healthy)
 
 
-def _describe_drain(c: FleetContext, run: TaskRun, change: Change, staying: list[str]) -> list[str]:
+def _describe_drain(c: FleetContext, run: TaskRun, planned: ChangePlan) -> list[str]:
     """Say how the services come back, which ones are still there, and which lines of the inventory still name
     the host."""
+    change = planned.change
+    staying = group_by_key(
+        (change.stays.get(f"{project.name}/{service}", "you have said so"), f"{project.name}/{service}")
+        for project in planned.projects
+        for service, hosts in project.hosts.items()
+        if change.cause.host in hosts
+    )
     file = find_inventory_file(c.host_names, run.options.inventory, may_be_lab=not c.own_ssh_config)
     text, host = decode_text(file.read_bytes()) if file and file.is_file() else "", change.cause.host
     outdated = [
@@ -83,12 +100,12 @@ def _describe_drain(c: FleetContext, run: TaskRun, change: Change, staying: list
         f"{find_key_line(text, f'compose.{index}.place.{service}')}"
         for index, source in enumerate(run.session.fleet.compose if text else ())
         for service, hosts in source.place
-        if host in hosts
+        if host in hosts and not any(name.endswith(f"/{service}") for name in change.stays)
     ]
     moving = ["--move-data"] if change.instructions.move_data else []
     command = shlex.join(("overweave", "drain", host, "--undo", *moving))
     return [
         f"{host} is drained; `{command}` {'brings its services back' if change.projects else 'ends that'}",
-        *([f"still there, as you have said: {', '.join(staying)}"] if staying else ()),
+        *(f"still there, because {why}: {', '.join(names)}" for why, names in staying.items()),
         *outdated,
     ]

@@ -34,7 +34,7 @@ from overweave.cli.report.serialise import build_json_report
 from overweave.core.errors import OverweaveError, Refused, UsageError
 from overweave.core.grouping import group_by_key
 from overweave.core.protocols import Activity
-from overweave.core.wording import format_count
+from overweave.core.wording import format_count, format_size
 from overweave.projects.daily.console import run_in_container, stream_logs
 from overweave.projects.daily.one_offs import survey_one_offs
 from overweave.remote.steps import make_plan
@@ -234,7 +234,7 @@ def data(
     Example: overweave data
     """
     # Imported late: the other tasks don't need them.
-    from overweave.cli.report.project_data import format_size, render_data, render_kept
+    from overweave.cli.report.project_data import render_data, render_kept
     from overweave.overlay.changes import apply_plan
     from overweave.overlay.gather import gather_facts
     from overweave.projects.data.listing import discard_copies, list_data, plan_pruning

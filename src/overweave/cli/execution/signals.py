@@ -1,4 +1,4 @@
-"""Turns Ctrl-C and SIGTERM into a `KeyboardInterrupt`, at a place where that leaves no lock held.
+"""Turns Ctrl-C, SIGTERM and SIGHUP into a `KeyboardInterrupt`, at a place where that leaves no lock held.
 
 Python raises it wherever the main thread is. paramiko takes its locks before the `try` that releases them, so
 the connection could hang for ever, just when changes have to be rolled back over it.
@@ -6,7 +6,9 @@ the connection could hang for ever, just when changes have to be rolled back ove
 
 from __future__ import annotations
 
+import os
 import signal
+import stat
 import sys
 import threading
 from types import FrameType
@@ -22,6 +24,19 @@ def install_interrupt_handlers() -> None:
     # A shell has its background jobs ignore Ctrl-C.
     if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:
         signal.signal(signal.SIGINT, _handle_signal)
+    # So does nohup with a hang-up.
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, _handle_hang_up)
+
+
+def _handle_hang_up(signal_number: int, frame: FrameType | None) -> None:
+    """Clean up as after Ctrl-C, although the terminal is gone. Only files still get the output."""
+    # The shell and the kernel each send one.
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    for descriptor in (1, 2):
+        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+            os.dup2(os.open(os.devnull, os.O_WRONLY), descriptor)
+    _handle_signal(signal_number, frame)
 
 
 def _handle_signal(signal_number: int, frame: FrameType | None) -> None:

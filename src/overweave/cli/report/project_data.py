@@ -13,11 +13,12 @@ from overweave.agent.model.data_keys import (
     parse_key,
 )
 from overweave.core.printable import to_safe_line
+from overweave.core.wording import format_size
 from overweave.projects.data.listing import (
     IN_USE,
-    LEFT_BEHIND,
     MISSING,
-    SET_ASIDE,
+    ONLY,
+    OUTDATED_STATES,
     UNFINISHED,
     UNKNOWN,
     DataRow,
@@ -25,18 +26,9 @@ from overweave.projects.data.listing import (
 
 from .terminal import create_plain_table
 
-STYLES = {IN_USE: "", MISSING: "red", UNKNOWN: "red", UNFINISHED: "yellow"}
+STYLES = {IN_USE: "", MISSING: "red", UNKNOWN: "red", UNFINISHED: "yellow", ONLY: "yellow"}
 MAX_HINT_LENGTH = 5000
 """A path that is cut off can't be typed."""
-
-
-def format_size(size: int | None) -> str:
-    if size is None:
-        return "-"
-    for unit, factor in (("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 20)):
-        if size >= factor:
-            return f"{size / factor:.1f} {unit}"
-    return f"{size >> 10} kB"
 
 
 def _name_data(row: DataRow) -> str:
@@ -64,7 +56,7 @@ def render_data(rows: Sequence[DataRow]) -> RenderableType:
 def render_kept(rows: Sequence[DataRow]) -> Iterator[Text]:
     """Yield a line for each outdated copy that --prune leaves, and the way to remove it all the same."""
     for row in rows:
-        if row.kept_because and row.state in (LEFT_BEHIND, UNFINISHED, SET_ASIDE):
+        if row.kept_because and row.state in OUTDATED_STATES:
             yield Text(to_safe_line(f"--prune keeps {_name_data(row)} on {row.host}: {row.kept_because}"))
             if row.can_be_discarded:
                 words = f"--prune --discard {shlex.quote(row.address)}"

@@ -18,9 +18,11 @@ if TYPE_CHECKING:
 
 def describe_stranded(planned: ChangePlan, stranded: Sequence[Stranded]) -> Iterator[str]:
     """Yield the lines that say which services are between two hosts, and how to go on or back."""
-    by_state = group_by_key(((s.source, s.target, s.has_started), s.service) for s in stranded)
-    for (source, target, has_started), names in by_state.items():
-        if has_started:
+    by_state = group_by_key(((s.source, s.target, s.has_started, s.is_back), s.service) for s in stranded)
+    for (source, target, has_started, is_back), names in by_state.items():
+        if is_back:
+            yield f"running again on {source}, with all data: {', '.join(names)}"
+        elif has_started:
             yield f"started on {target}, and not known to be healthy: {', '.join(names)}"
         else:
             yield f"STOPPED on {source}, and not yet running on {target}: {', '.join(names)}"
@@ -29,6 +31,8 @@ def describe_stranded(planned: ChangePlan, stranded: Sequence[Stranded]) -> Iter
     program, change = Path(sys.argv[0]).name.replace("__main__.py", "overweave"), planned.change
     words = [program, *sys.argv[1:]]
     yield f"to finish: `{shlex.join(words)}`"
+    if all(found.is_settled for found in stranded):
+        return
     back = {
         f"{s.project}/{s.service}" if planned.projects[1:] else s.service: s.source
         for s in stranded

@@ -30,7 +30,7 @@ SHIPPING_KEYS = (
     "pre_start",
     "ports",
     "devices",
-    *("deploy", "healthcheck", "pre_stop", "mac_address", "gpus"),
+    *("deploy", "healthcheck", "pre_stop", "mac_address", "gpus", "tmpfs"),
 )
 """The keys that decide which images, files and ports a host needs, and how a service is updated."""
 RELATIVE_MARK = "/./"

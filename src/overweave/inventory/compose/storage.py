@@ -4,20 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 from collections.abc import Container, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
 
+from overweave.agent.model.data_keys import SYSTEM_PATH
 from overweave.agent.model.shipping import DATA_SUFFIXES
 
 from .normalize import index_settings, is_true
 
-SYSTEM_PATH = re.compile(
-    r"/(etc|usr|var|run|var/run)?$|/(dev|lib|proc|sys|usr/(s?bin|lib|share)|var/lib/docker|etc/ssl/certs)(/|$)"
-    r"|/etc/(localtime|timezone|hosts|hostname|passwd|group|machine-id|resolv\.conf|os-release)$|.*/docker\.sock$"
-)
-"""What every host has, and no service uses to hand data to another."""
 NETWORK_TYPES = ("nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs")
 
 

@@ -7,15 +7,18 @@ from dataclasses import replace
 from shlex import quote
 from typing import NamedTuple
 
+from overweave.agent.model.health import name_service
 from overweave.agent.model.placement import Drain
 from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN, UP, compare_versions
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import Refused, UsageError
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
+from overweave.core.wording import split_comma_list
 from overweave.inventory.compose.read import require_distinct_projects
 from overweave.projects.data.backups import require_backup, warn_of_command
 from overweave.projects.hosts import drain
+from overweave.projects.hosts.staying import Staying
 from overweave.projects.planning.intent import Cause, Restore
 from overweave.projects.planning.placement import Wishes
 from overweave.projects.reading.read import Reading, read_bundle
@@ -208,25 +211,36 @@ def for_catching_up(survey: Survey, instructions: Instructions) -> Change:
     return Change(Cause(ROLLBACK), [_keep_running(survey, name, {}) for name in names], instructions)
 
 
-def for_drain(survey: Survey, host: str, to: str, instructions: Instructions) -> Change:
-    """Return the change that moves all services off a host. Raises `UsageError` and `Refused`."""
-    name = _find_present_host(survey, host)
+def for_drain(survey: Survey, host: str, to: str, staying: Staying, instructions: Instructions) -> Change:
+    """Return the change that moves services off a host. Those that are ``staying`` may be named as the user
+    has. Raises `UsageError` and `Refused`."""
+    name = find_present_host(survey, host)
+    placements = {project: find_placement(states) for project, states in survey.projects.items()}
+    known = {project: placement["services"] for project, placement in placements.items()}
+    named_services = (find_service("--stay", word, known) for word in split_comma_list(*staying.named))
+    staying = staying._replace(named=[name_service(*found) for found in named_services])
     named = [find_host_name("--to", to, survey.fleet)] if to else survey.fleet.names
     targets = [other for other in named if other not in (name, *survey.drained, *survey.away)]
     if to and not targets:
         raise UsageError(f"--to: {to} is drained, or does not answer", hint="take another host")
-    wishes, mark = drain.choose_places(survey.projects, name, targets, survey.drained.get(name))
+    wishes, mark = drain.choose_places(survey.projects, name, targets, survey.drained.get(name), staying)
     change = _move_services(survey, Cause(DRAIN, name), wishes, instructions)
     return replace(
         change,
         mark=HostMark(name, mark, survey.drained.get(name)),
         question=f"This moves services off {name}.",
+        staying=staying,
+        notes=[
+            f"{project} is down, and keeps its place and its data on {name}; `up` won't start it there"
+            for project, placement in placements.items()
+            if placement["is_down"] and any(name in hosts for hosts in placement["services"].values())
+        ],
     )
 
 
 def for_undrain(survey: Survey, host: str, instructions: Instructions) -> Change:
     """Return the change that brings the services of a drained host back."""
-    name = _find_present_host(survey, host)
+    name = find_present_host(survey, host)
     mark = survey.drained.get(name)
     wishes = drain.choose_former_places(survey.projects, mark, survey.away) if mark else {}
     change = _move_services(survey, Cause(UNDRAIN, name), wishes, instructions)
@@ -238,7 +252,8 @@ def for_undrain(survey: Survey, host: str, instructions: Instructions) -> Change
     )
 
 
-def _find_present_host(survey: Survey, word: str) -> str:
+def find_present_host(survey: Survey, word: str) -> str:
+    """Return the name of a host that answers. Raises `UsageError` and `Refused`."""
     if (name := find_host_name("", word, survey.fleet)) in survey.away:
         raise Refused(
             "it does not answer, so nothing can move from it or to it",
@@ -255,7 +270,10 @@ def _move_services(
     for name, places in wishes.items():
         drain.require_whole_release(name, survey.projects[name], places, survey.drained.get(cause.host))
     projects = [
-        _keep_running(survey, name, places, moved=find_history(survey.projects[name])["unfinished"])
+        replace(
+            _keep_running(survey, name, places, moved=find_history(survey.projects[name])["unfinished"]),
+            stopped=drain.list_stopped(name, survey.projects[name], places, survey.drained.get(cause.host)),
+        )
         for name, places in wishes.items()
     ]
     bystanders = {

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from overweave.agent.model.placement import Drain
 from overweave.core.compose import ComposeSource
 from overweave.core.frozen import frozen
+from overweave.projects.hosts.staying import Staying
 from overweave.projects.planning.intent import DRAIN_SECONDS, WAIT_SECONDS, Cause, Restore
 from overweave.projects.planning.placement import Wishes
 from overweave.projects.reading.model import Bundle
@@ -64,6 +65,7 @@ class Kept:
     - ``target``: None for what runs, if no release of that is recorded yet.
     - ``places``: the services that change their hosts.
     - ``left``: the services that stay as they are, although they are not whole.
+    - ``stopped``: those that don't run, and are not started on a new host.
     - ``fleet_socket``: the services that get it; None for those that have it.
     - ``source``: the user's files, if there are any. They stand in for what the hosts have lost, if they are
       the same.
@@ -76,6 +78,7 @@ class Kept:
     left: Collection[str] = ()
     fleet_socket: Collection[str] | None = None
     source: ComposeSource | None = None
+    stopped: Collection[str] = ()
 
     @property
     def services(self) -> Collection[str]:
@@ -109,6 +112,8 @@ class Change:
     - ``notes``: what they should know before that, and ``result`` what they are told afterwards.
     - ``bystanders``: the services of other projects, which an option may name without any effect.
     - ``reopened``: the drained hosts that may get services.
+    - ``staying``: the services that a drain is to leave where they are. Once the projects are read, ``stays``
+      has the reason for each of them, and for those that are tied to them.
     - ``undoes_failure``: whether a failure is followed by the way back.
     - ``pull``, ``kept_releases``, ``moves_tags_back``: see `Intent`.
     """
@@ -125,6 +130,8 @@ class Change:
     notes: Sequence[str] = ()
     bystanders: Mapping[str, Collection[str]] = field(default_factory=dict)
     reopened: Collection[str] = ()
+    staying: Staying = field(default_factory=Staying)
+    stays: Mapping[str, str] = field(default_factory=dict)
     undoes_failure: bool = True
     pull: bool = False
     kept_releases: int = 0

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from pathlib import Path
 
-from overweave.core.errors import Refused, raise_refusals
+from overweave.agent.model.health import name_service
+from overweave.core.errors import FleetError, Refused, raise_refusals
 from overweave.core.findings import Severity, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -21,9 +22,12 @@ from overweave.overlay.session import Session
 from overweave.projects.data.cases import Namesake
 from overweave.projects.data.choices import Choices
 from overweave.projects.data.namesakes import find_namesake
+from overweave.projects.data.stages import join_data_stages
+from overweave.projects.data.transfers import Convoy, plan_convoys
 from overweave.projects.hosts.drain import plan_mark
+from overweave.projects.hosts.staying import find_staying
 from overweave.projects.images.steps import BuildImages, CopyImage, PullServiceImage, UploadServiceImage
-from overweave.projects.planning.decisions import Surroundings, decide_project
+from overweave.projects.planning.decisions import Decisions, Surroundings, decide_project
 from overweave.projects.planning.intent import Intent
 from overweave.projects.planning.obstacles import find_double_claims, list_claims
 from overweave.projects.planning.packing import Packer, list_guests
@@ -52,6 +56,7 @@ from overweave.remote.clients.image_archive import verify_archive
 from overweave.remote.steps import Plan, Stage, Step, make_plan
 
 from .answers import read_choices, read_typed_places
+from .data_questions import find_outlook, survey_mover
 from .model import Change, Checkout, Kept
 from .questions import compare_shipments, inspect_hosts, resolve_guests
 from .sources import read_checkout, read_kept
@@ -71,6 +76,7 @@ class Order:
 class ChangePlan:
     """The plans of all projects.
 
+    - ``preparation``: the part of the ``plan`` that touches nothing that runs.
     - ``adopts``: some project has containers, and no record.
     - ``is_complete``: every host could say what it has. One without Docker or Python gets them first.
     - ``unheard_of``: the services with a place for data, of projects that these hosts don't know. The user
@@ -81,6 +87,7 @@ class ChangePlan:
     change: Change = field(repr=False)
     projects: Sequence[ProjectPlan]
     plan: Plan
+    preparation: Plan
     adopts: bool
     is_complete: bool
     unheard_of: Sequence[str]
@@ -99,9 +106,9 @@ def list_away(session: Session) -> list[str]:
     return [name for name in session.wanted.names if name not in session.fleet.names]
 
 
-def read_orders(session: Session, change: Change, work: Path, who: str) -> list[Order]:
-    """Read the projects and the options of a change. Kept files go into the private folder ``work``. Raises
-    `UsageError` and `Refused`."""
+def read_orders(session: Session, change: Change, work: Path, who: str) -> tuple[Change, list[Order]]:
+    """Read the projects and the options of a change, and complete it with what they show. Kept files go into
+    the private folder ``work``. Raises `UsageError` and `Refused`."""
     typed, away = read_typed_places(change, session.wanted), list_away(session)
     wishes: dict[str, Wishes] = {p.name: {**p.places, **typed[p.name]} for p in change.projects}
     read: list[tuple[Checkout | Kept, Bundle]] = []
@@ -118,6 +125,12 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> list[
         raise Refused(
             "all services are on hosts that don't answer", hint="`--place SERVICE=HOST` starts one elsewhere"
         )
+    if reasons := _find_staying(change, read):
+        for name, places in wishes.items():
+            moving = {n: hosts for n, hosts in places.items() if name_service(name, n) not in reasons}
+            wishes[name] = {**moving, **typed[name]}
+        notes = [f"{name} stays on {change.cause.host}, because {why}" for name, why in reasons.items()]
+        change = replace(change, stays=reasons, notes=[*change.notes, *notes])
     present = [project for project, _ in read]
     skipped = {project.name: project.services for project in change.projects if project not in present}
     choices = read_choices(
@@ -150,7 +163,20 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> list[
             )
         else:
             orders.append(Order(bundle, _aim_at_release(intent, project, bundle)))
-    return orders
+    return change, orders
+
+
+def _find_staying(change: Change, read: Sequence[tuple[Checkout | Kept, Bundle]]) -> dict[str, str]:
+    kept = [(project, bundle) for project, bundle in read if isinstance(project, Kept)]
+    if not (change.staying.named or change.staying.keeps_ports):
+        return {}
+    host = change.cause.host
+    reasons = find_staying(change.staying, [(bundle, project.states[host]) for project, bundle in kept])
+    placed = ((project.name, find_placement(project.states)["services"]) for project, _ in kept)
+    local = {
+        name_service(name, n) for name, services in placed for n, hosts in services.items() if host in hosts
+    }
+    return {name: why for name, why in reasons.items() if name in local}
 
 
 def _aim_at_release(intent: Intent, project: Kept, bundle: Bundle) -> Intent:
@@ -158,6 +184,7 @@ def _aim_at_release(intent: Intent, project: Kept, bundle: Bundle) -> Intent:
     return replace(
         intent,
         target=project.target,
+        stopped=project.stopped,
         wishes={name: hosts for name, hosts in intent.wishes.items() if name in bundle.services},
         # The only host with their image may be lost.
         refetched=[name for name in bundle.services if name in placed and {*placed[name]} <= {*intent.away}]
@@ -173,23 +200,33 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
     engines = [host for host, found in compose.items() if found.has_docker]
     for host in compose.keys() - engines:
         drop_started_program(session.hosts[host])
-    projects, unheard_of = [], list[str]()
+    decided, unheard_of, refusals = [], list[str](), list[Refused]()
+    addresses = {host.name: host.access.address for host in session.wanted.hosts}
     for order in orders:
-        states = inspect_hosts(session, order.bundle, engines, order.intent)
-        neighbours = [other.bundle.name for other in orders if other is not order]
-        around = Surroundings(compose, session.fleet.images, neighbours)
+        others = [other for other in orders if other is not order]
+        companions = [name_service(o.bundle.name, name) for o in others for name in o.intent.wishes]
+        states = inspect_hosts(session, order.bundle, engines, order.intent, companions)
+        neighbours = [other.bundle.name for other in others]
+        outlook = find_outlook(session, order.bundle, states, order.intent)
+        around = Surroundings(compose, session.fleet.images, neighbours, outlook=outlook, addresses=addresses)
         if not any(state.containers or state.record["placement"]["serial"] for state in states.values()):
             around = replace(around, namesake=_find_namesake(session, order, states, neighbours))
             unheard_of += _list_unanswered(order.bundle, order.intent.choices)
-        projects.append(_plan_order(session, order, states, around))
+        with _collect_refusals(refusals):
+            decided.append(_decide_order(session, order, states, around))
+    raise_refusals(refusals)
+    convoys = plan_convoys([survey_mover(session, decisions) for decisions in decided])
+    projects = [_plan_steps(session, decisions, convoys[decisions.bundle.name]) for decisions in decided]
     raise_refusals(list(find_double_claims(c for p in projects for c in list_claims(p.bundle, p.hosts))))
     packages = _plan_packages(compose, projects, installs=session.wanted.install_docker)
     all_states = [state for project in projects for state in project.states.values()]
     lost = {host for project in projects for host in project.lost_hosts}
+    preparation, changes = _join_plans(change, Stage("compose", tuple(packages)), projects)
     return ChangePlan(
         change=change,
         projects=projects,
-        plan=_join_plans(change, Stage("compose", tuple(packages)), projects),
+        plan=Plan(preparation.stages + changes.stages),
+        preparation=preparation,
         adopts=any(state.containers and not state.has_record for state in all_states),
         is_complete=all(state.machine for state in all_states),
         unheard_of=unheard_of,
@@ -197,26 +234,50 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
     )
 
 
-def _plan_order(session: Session, order: Order, states: States, around: Surroundings) -> ProjectPlan:
+@contextlib.contextmanager
+def _collect_refusals(refusals: list[Refused]) -> Iterator[None]:
+    """Add the block's refusals to a list, so that one run names those of all projects."""
+    try:
+        yield
+    except Refused as e:
+        refusals.append(e)
+    except FleetError as e:
+        if len(own := [failure for failure in e.failures if isinstance(failure, Refused)]) < len(e.failures):
+            raise
+        refusals += own
+
+
+def _decide_order(session: Session, order: Order, states: States, around: Surroundings) -> Decisions:
     bundle = give_fleet_socket(order.bundle, find_placement(states)["fleet_socket"])
     if bundle.fleet_socket:
         session.continue_with(require_fleet_socket(session.fleet))
-    decisions = decide_project(bundle, states, order.intent, around)
+    return decide_project(bundle, states, order.intent, around)
+
+
+def _plan_steps(session: Session, decisions: Decisions, convoy: Convoy) -> ProjectPlan:
+    bundle, states = decisions.bundle, decisions.states
     packer = Packer(decisions, resolve_guests(session, bundle, list_guests(decisions)))
-    project = plan_project(packer, compare_shipments(session, bundle, states, packer.shipments))
+    project = plan_project(packer, compare_shipments(session, bundle, states, packer.shipments), convoy)
     for image, archive in require_step_archives(project.preparation.steps).items():
         verify_archive(image, archive)
     return project
 
 
-def _join_plans(change: Change, packages: Stage, projects: Sequence[ProjectPlan]) -> Plan:
-    """Return all stages. A host's mark has the former places, so it is there for as long as a service is
-    away."""
-    parts = [*(project.preparation for project in projects), *(project.changes for project in projects)]
-    stages = [packages, *(stage for part in parts for stage in part.stages)]
+def _join_plans(change: Change, packages: Stage, projects: Sequence[ProjectPlan]) -> tuple[Plan, Plan]:
+    """Return the preparation of all projects, and their changes. A host's mark has the former places, so it
+    is there for as long as a service is away."""
+    first = [packages, *(stage for project in projects for stage in project.preparation.stages)]
+    joint = [project for project in projects if project.is_joint]
+    then = [
+        *(stage for project in joint for stage in project.records.stages),
+        *join_data_stages([project.data_stages for project in joint]),
+        *(stage for project in joint for stage in project.rollout.stages),
+        *(stage for project in projects if not project.is_joint for stage in project.changes.stages),
+    ]
     if (mark := change.mark) and mark.drain != mark.former:
-        stages.insert(0 if mark.drain else len(stages), plan_mark(mark.host, mark.drain))
-    return make_plan(*stages)
+        stage = plan_mark(mark.host, mark.drain)
+        first, then = ([stage, *first], then) if mark.drain else (first, [*then, stage])
+    return make_plan(*first), make_plan(*then)
 
 
 def _plan_packages(

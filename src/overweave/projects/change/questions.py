@@ -43,8 +43,11 @@ def _list_mounted_signatures(bundle: Bundle) -> dict[str, str]:
     return local
 
 
-def inspect_hosts(session: Session, bundle: Bundle, engines: Sequence[str], intent: Intent) -> States:
-    """Return what each host has of a project. Only those with ``engines`` are asked."""
+def inspect_hosts(
+    session: Session, bundle: Bundle, engines: Sequence[str], intent: Intent, companions: Sequence[str]
+) -> States:
+    """Return what each host has of a project. Only those with ``engines`` are asked. The ``companions`` are
+    the services that the run's other projects may move."""
     services, folder = bundle.services, choose_folder(bundle)
     contents = collect_image_contents(intent.target.versions.values() if intent.target else ())
     mounts = {
@@ -75,6 +78,7 @@ def inspect_hosts(session: Session, bundle: Bundle, engines: Sequence[str], inte
                     needs=describe_needs(bundle),
                     renders=bool(bundle.unselected),
                     networks=sorted(bundle.summary.network_names.values()),
+                    companions=companions,
                 ) as asked:
                     return HostState.decode(asked.await_answer(lambda _: _list_mounted_signatures(bundle)))
         return HostState(make_empty_record() | {"folder": folder})

@@ -3,8 +3,9 @@ here."""
 
 from __future__ import annotations
 
+import contextlib
 import tempfile
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from pathlib import Path
 
@@ -25,14 +26,16 @@ from overweave.projects.planning.outcomes import Outcomes
 from overweave.projects.planning.plan import ProjectPlan
 from overweave.projects.releases.history import Target, find_history
 from overweave.projects.releases.stages import plan_first_release
-from overweave.projects.survey.facts import survey_project
-from overweave.projects.survey.remote import RemoteProject
+from overweave.projects.steps.services import StartServices
+from overweave.projects.survey.facts import survey_host, survey_project
+from overweave.projects.survey.remote import RemoteProject, forget_programs
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.steps import Plan, make_plan
 
+from .data_questions import read_new_volumes
 from .model import Change, Checkout, Kept, Networks
 from .networks import NetworkWork, find_faults_below, list_warnings, prepare_networks, preview_networks
-from .plan import ChangePlan, plan_change, read_orders
+from .plan import ChangePlan, Order, plan_change, read_orders
 from .undo import for_undo
 
 
@@ -80,7 +83,7 @@ def run_change(session: Session, change: Change, operator: Operator, *, dry_run:
         if change.networks is not Networks.LEAVE and not dry_run:
             agents.start_early()
             begin_gathering(session)
-        orders = read_orders(session, change, Path(work), operator.who)
+        change, orders = read_orders(session, change, Path(work), operator.who)
         planned = plan_change(session, change, orders)
         if dry_run:
             networks = preview_networks(session, planned)
@@ -100,7 +103,11 @@ def run_change(session: Session, change: Change, operator: Operator, *, dry_run:
                 hint="`overweave preflight` names it; install python3 there",
             )
         operator.confirm(planned, planned.plan)
-        _apply_or_undo(session, planned, operator, networks)
+        if any(project.guesses for project in planned.projects):
+            planned = _apply_with_new_images(session, planned, orders, operator, networks)
+        else:
+            with _undo_failure(session, planned, operator, networks) as done:
+                _apply_steps(session, planned.plan, done)
     outcome = Outcome(planned, Plan(networks.plan.stages + planned.plan.stages), networks.proof)
     if change.networks is Networks.LEAVE or not planned.projects:
         return outcome
@@ -131,35 +138,99 @@ def _record_first_releases(session: Session, change: Change, *, dry_run: bool) -
     return replace(change, projects=[give_target(project) for project in change.projects])
 
 
-def _apply_or_undo(session: Session, planned: ChangePlan, operator: Operator, networks: NetworkWork) -> None:
+def _apply_steps(session: Session, plan: Plan, done: Done) -> None:
+    if plan:
+        apply_plan(session, plan, done)
+
+
+def _apply_with_new_images(
+    session: Session, planned: ChangePlan, orders: Sequence[Order], operator: Operator, networks: NetworkWork
+) -> ChangePlan:
+    """Get the images, and plan anew if one declares other volumes than its predecessor. Return the plan that
+    was carried out."""
+    with _undo_failure(session, planned, operator, networks) as done:
+        _apply_steps(session, planned.preparation, done)
+        found = {project.name: read_new_volumes(session, project) for project in planned.projects}
+        guesses = ((p.name, name, guess) for p in planned.projects for name, guess in p.guesses.items())
+        if all(guess.volumes == tuple(found[project][name]) for project, name, guess in guesses):
+            _apply_steps(session, Plan(planned.plan.stages[len(planned.preparation.stages) :]), done)
+            return planned
+        orders = [replace(o, intent=replace(o.intent, volumes=found[o.bundle.name])) for o in orders]
+        revised = plan_change(session, planned.change, orders)
+        operator.confirm(revised, revised.plan)
+    with _undo_failure(session, revised, operator, networks) as done:
+        _apply_steps(session, revised.plan, done)
+    return revised
+
+
+@contextlib.contextmanager
+def _undo_failure(
+    session: Session, planned: ChangePlan, operator: Operator, networks: NetworkWork
+) -> Iterator[Done]:
+    """Yield the record of the steps that the block completes. If it fails, take the way back, and add to the
+    error what has become of the projects."""
     done = Done()
     try:
-        if planned.plan:
-            apply_plan(session, planned.plan, done)
+        yield done
     except OverweaveError as e:
         stranded = [
             found
             for project in planned.projects
             for found in find_stranded(project.name, project.moving.items(), planned.plan.steps, done.steps)
         ]
-        e.also += operator.describe_stranded(planned, stranded)
         causes = e.failures if isinstance(e, FleetError) else [e]
-        if any(isinstance(cause, Interrupted | ConnectionProblem) for cause in causes):
-            raise
-        if planned.change.undoes_failure:
-            e.also += _undo_projects(session, planned, causes)
-        if networks.is_trusted:
+        is_lost, is_interrupted = (
+            any(isinstance(c, kind) for c in causes) for kind in (ConnectionProblem, Interrupted)
+        )
+        # Ctrl-C ends a run at once, unless that would leave a service stopped.
+        stopped = {found.project for found in stranded if not found.has_started}
+        projects = [p for p in planned.projects if p.name in stopped or not is_interrupted]
+        with session.cancel.lifted() as was_cancelled:
+            if was_cancelled:
+                forget_programs(session)
+            if planned.change.undoes_failure and projects and not is_lost:
+                e.also += _undo_projects(session, planned, projects, causes, done)
+            e.also += operator.describe_stranded(
+                planned, [_look_at_source(session, s, causes) for s in stranded]
+            )
+        if networks.is_trusted and not (is_lost or is_interrupted):
             e.also += (f"{f.where}: {f.line}".removeprefix(": ") for f in find_faults_below(session))
         raise
 
 
-def _undo_projects(session: Session, planned: ChangePlan, causes: Sequence[OverweaveError]) -> list[str]:
-    """Return each project to what it ran before, and return the lines that say what has become of them."""
+def _look_at_source(session: Session, stranded: Stranded, causes: Sequence[OverweaveError]) -> Stranded:
+    """Return a service with what its source shows now, if that answers."""
+    is_lost = any(isinstance(cause, ConnectionProblem) and cause.host == stranded.source for cause in causes)
+    if not (stranded.has_started or is_lost):
+        with contextlib.suppress(OverweaveError):
+            state = survey_host(session, stranded.source).get_state(stranded.project)
+            is_back, is_unfinished = state.runs(stranded.service), state.record["history"]["unfinished"]
+            is_placed = stranded.source in state.record["placement"]["services"].get(stranded.service, ())
+            return stranded._replace(is_back=is_back, is_settled=is_back and is_placed and not is_unfinished)
+    return stranded
+
+
+def _undo_projects(
+    session: Session,
+    planned: ChangePlan,
+    projects: Sequence[ProjectPlan],
+    causes: Sequence[OverweaveError],
+    done: Done,
+) -> list[str]:
+    """Return projects to what they ran before, and return the lines that say what has become of them."""
     lines: list[str] = []
     unannounced = list(causes)
-    for project in planned.projects:
+    started = {
+        (s.project.name, name) for s in done.steps if isinstance(s, StartServices) for name in s.services
+    }
+    arrived = {p.name: [name for name in p.moving if (p.name, name) in started] for p in planned.projects}
+    joint = [name for project in planned.projects if project.is_joint for name in arrived[project.name]]
+    for project in projects:
         try:
-            undoing = for_undo(planned.change, project, survey_project(session, project.name))
+            states = survey_project(session, project.name)
+            undoing = for_undo(
+                planned.change, project, states, joint if project.is_joint else arrived[project.name]
+            )
             if undoing.change:
                 while unannounced:
                     # Only the reason for the way back: the error at the end has the log.

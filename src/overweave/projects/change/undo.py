@@ -22,15 +22,16 @@ class Undoing(NamedTuple):
     lines: Sequence[str] = ()
 
 
-def for_undo(failed: Change, project: ProjectPlan, states: States) -> Undoing:
-    """Return the way back from a change whose plan for a project has left the hosts in these states."""
+def for_undo(failed: Change, project: ProjectPlan, states: States, arrived: Collection[str]) -> Undoing:
+    """Return the way back from a change whose plan for a project has left the hosts in these states. The
+    ``arrived`` services have started on the data that has moved."""
     name, before, history = project.name, project.states, find_history(states)
     has_run = any(state.has_record for state in before.values()) and not find_placement(before)["is_down"]
     has_begun = history["serial"] != find_history(before)["serial"]
     if not (has_run and has_begun and history["unfinished"]):
         return Undoing(None)
     way_on = _advise(failed, name, history, history["unfinished"])
-    if project.moving:
+    if arrived:
         return Undoing(None)  # The lines on the stranded services say more.
     if project.changes_data:
         return Undoing(None, [f"{name} stays as it is, because the run has changed its data; {way_on}"])
@@ -40,7 +41,10 @@ def for_undo(failed: Change, project: ProjectPlan, states: States) -> Undoing:
         n for n in project.bundle.services if list_service_ids(states, n) - list_service_ids(before, n)
     }
     # An earlier run that has failed may have replaced some, too.
-    upgraded = list_stateful(states) & {*replaced, *find_history(before)["unfinished"]}
+    upgraded = list_stateful(states) & {
+        *replaced.difference(project.moving),
+        *find_history(before)["unfinished"],
+    }
     if failed.cause.kind in (DRAIN, UNDRAIN):
         # A move changes no version. If a service has written on its new host, the data's rules keep it there.
         upgraded = set()
@@ -99,6 +103,9 @@ def _make_change(
         places={name: former["services"][name] for name in versions.keys() & own - left - pinned},
         left=left,
         fleet_socket=former["fleet_socket"],
+        stopped=[
+            n for p in failed.projects if isinstance(p, Kept) and p.name == project.name for n in p.stopped
+        ],
     )
     return Change(
         Cause(UNDO),

@@ -61,7 +61,7 @@ def _advise(ailment: Ailment, host: str, states: States, container: Vitals | Non
         return _advise_on_disk(ailment)
     if not host:
         return f"`overweave up -p {project} --place {service}=HOST --start-empty {service}` starts it afresh"
-    if ailment.check == MISPLACED:
+    if ailment.check == MISPLACED and host not in _list_move_sources(ailment.service, states):
         strays = " ".join(quote(found.name) for found in states[host].list_containers(ailment.service))
         return f"`docker rm -f {strays}` there, which keeps its volumes"
     if ailment.check == WRITERS:
@@ -139,13 +139,19 @@ def _advise_on_change(project: str, service: str, states: States) -> str:
     """Return the ways on from a service's unfinished change; "" if it has none."""
     history, word = find_history(states), quote(service)
     advice = advise_on_unfinished(project, history, [service]) if service in history["attempts"] else ""
+    if sources := ",".join(_list_move_sources(service, states)):
+        # Format 1 has not recorded which task began it.
+        by_up = (
+            f"`overweave up --move-data {word}` finishes it, and goes back with `--place {word}={sources}`"
+        )
+        return f"its move is unfinished: {advice or by_up}"
+    return advice
+
+
+def _list_move_sources(service: str, states: States) -> list[str]:
+    """Return the hosts with the valid copy of a service's data, if its move is unfinished."""
     for place in find_placement(states)["data"].values():
         is_moving = place["next"] and place["hosts"] and not {*place["next"]} & {*place["hosts"]}
         if is_moving and any(name == service for name, _ in place["mounts"]):
-            # Format 1 has not recorded which task began it.
-            by_up = (
-                f"`overweave up --move-data {word}` finishes it, and goes back with "
-                f"`--place {word}={','.join(place['hosts'])}`"
-            )
-            return f"its move is unfinished: {advice or by_up}"
-    return advice
+            return place["hosts"]
+    return []

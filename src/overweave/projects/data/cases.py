@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import field, replace
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import (
@@ -19,6 +19,7 @@ from overweave.projects.survey.facts import States, find_placement
 from .copies import VALID_STATES, Copy, State, find_copies
 from .memory import Places, find_unused_copies, make_place
 from .rules import Action, Answer, Found, Situation, choose_action, is_answered
+from .views import Location, Outlook, locate_target
 
 FOUND_BY_STATE = {State.OUTDATED: Found.OUTDATED, State.CHANGED: Found.CHANGED}
 
@@ -47,7 +48,7 @@ class Case:
     - ``holders``: its valid copies, and ``leaving`` those of them that no service goes on with.
     - ``arriving``: the copies on the hosts that get a service, and lack a valid one.
     - ``spares``: the outdated copies on other hosts.
-    - ``other``: the other project, or the former services.
+    - ``other``: the other project, the former services, or the paths at which the data is hidden.
     """
 
     situation: Situation
@@ -121,18 +122,28 @@ class CaseFinder:
         places: Places,
         namesake: Namesake | None,
         kept: Mapping[str, Sequence[str]],
+        outlook: Outlook,
     ) -> None:
         self._bundle, self._states, self._hosts, self._places = bundle, states, hosts, places
         self._namesake, self._placement, self._kept = namesake, find_placement(states), kept
-        self.storage = dict(bundle.storage)
+        self._covers = outlook.covers
+        self.storage = {key: self._add_seeds(key, storage) for key, storage in bundle.storage.items()}
         for key in filter(is_anonymous, places):
             name, target = parse_key(key).anonymous_mount
-            if (service := bundle.services.get(name)) and not service.get_mount_key(target):
+            if name in bundle.services and outlook.keeps_anonymous(bundle, name, target):
                 self.storage[key] = Storage((name,), ((name, target),))
+
+    def _add_seeds(self, key: str, storage: Storage) -> Storage:
+        """Take a text file for data once a service has written to it."""
+        is_written = any(state.get_data(key).has_data for state in self._states.values())
+        if storage.seeds and not storage.mounts and (is_written or self._places[key]["mounts"]):
+            return replace(storage, mounts=storage.seeds)
+        return storage
 
     def list_cases(self) -> list[Case]:
         cases = list(self._list_replacements())
         replacing = {case.key for case in cases}
+        cases += self._list_hidden(cases)
         cases += (self._examine_data(key) for key in self.storage if key not in replacing)
         cases += self._list_renamed_services()
         cases += self._list_undeclared_volumes(self._namesake) if self._namesake else ()
@@ -220,6 +231,17 @@ class CaseFinder:
                     Situation.RENAMED, services, successor, key, holders, holders, arriving, (), mounts
                 )
 
+    def _list_hidden(self, replacements: Sequence[Case]) -> list[Case]:
+        """Return the cases in which data is still mounted, but a service no longer finds it where it was."""
+        replaced = {(case.source_key, *mount) for case in replacements for mount in case.mounts}
+        covers = (cover for cover in self._covers if (cover.key, *cover.mount) not in replaced)
+        cases = []
+        for (key, name), own in group_by_key(((c.key, c.mount[0]), c) for c in covers).items():
+            holders = [copy for copy in self._find_copies(key).values() if copy.state in VALID_STATES]
+            mounts, paths = [list(c.mount) for c in own if not c.is_inside], [cover.path for cover in own]
+            cases.append(Case(Situation.HIDDEN, (name,), "", key, holders, mounts=mounts, other=paths))
+        return cases
+
     def _list_successors(self, key: str) -> Iterator[tuple[str, tuple[str, list[str]]]]:
         """Yield the key that takes the place of some data ("" for none), with the service and its former
         mount.
@@ -230,7 +252,8 @@ class CaseFinder:
         users = self.storage[key].services if key in self.storage else ()
         for name, target in place["mounts"]:
             if name in bundle.services and name not in users:
-                if (successor := self._find_key_at(name, target)) or not users:
+                successor = self._find_key_at(name, target) or self._find_key_around(key, name, target)
+                if successor or not users:
                     yield successor, (name, [name, target])
             elif name not in (*bundle.services, *bundle.inactive) and not users:
                 for new in filter(self._is_new, bundle.services):
@@ -251,6 +274,12 @@ class CaseFinder:
     def _find_key_at(self, service: str, target: str) -> str:
         found = (key for key, storage in self._bundle.storage.items() if (service, target) in storage.mounts)
         return next(found, "")
+
+    def _find_key_around(self, key: str, service: str, target: str) -> str:
+        """Return the key of an outer folder through which a service still sees some data at its target."""
+        seen = Location(key)
+        around = (other for other in self._bundle.storage if other != key and seen.lies_in(other))
+        return next(around, "") if target and locate_target(self._bundle, service, target) == seen else ""
 
     def _is_new(self, service: str) -> bool:
         """Return whether a service has not run on any data yet."""

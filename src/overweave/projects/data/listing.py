@@ -21,6 +21,9 @@ from .steps import RemoveCopy
 
 IN_USE, LEFT_BEHIND, UNFINISHED, SET_ASIDE = "in use", "left behind", "unfinished", "set aside"
 MISSING, UNKNOWN, UNUSED = "missing", "unknown", "unused"
+ONLY = "only copy"
+"""It is outdated, and has something that the data in use did not get from it."""
+OUTDATED_STATES = (LEFT_BEHIND, UNFINISHED, SET_ASIDE, ONLY)
 STATE_NAMES = {
     State.VALID: IN_USE,
     State.EMPTY: IN_USE,
@@ -30,7 +33,7 @@ STATE_NAMES = {
     State.CHANGED: LEFT_BEHIND,
     State.FOREIGN: UNUSED,
 }
-ONLY_COPY = "it may be an only copy, since the data in use was not copied from it"
+ONLY_COPY = "the data in use was not copied from it"
 
 
 class Extent(NamedTuple):
@@ -109,8 +112,7 @@ def list_data(session: Session, project: str, surveyed: States) -> list[DataRow]
         for copy in copies[key]:
             extent = extents.get((copy.host, key), Extent())
             for path, size, state, verdict in _list_paths(key, place, copy, extent, lineage):
-                is_outdated = state in (LEFT_BEHIND, UNFINISHED, SET_ASIDE)
-                reason, can_be_discarded = Verdict(doubt) if doubt and is_outdated else verdict
+                reason, can_be_discarded = Verdict(doubt) if doubt and state in OUTDATED_STATES else verdict
                 found = path, size, state, reason, can_be_discarded, extent.fingerprints.get(path, "")
                 rows.append(DataRow(project, services, key, copy.host, *found))
     return sorted(rows, key=lambda row: (row.services, row.key, row.state != IN_USE))
@@ -136,12 +138,16 @@ def _list_paths(
     if state and not is_dull:
         is_outdated = state in (LEFT_BEHIND, UNFINISHED)
         verdict = _judge_copy(key, copy, extent, lineage) if is_outdated else Verdict("it is not outdated")
+        lives_on = copy.data.checksum in lineage or copy.data.is_shared
+        state = ONLY if state == LEFT_BEHIND and not lives_on else state
         yield copy.data.path, extent.size if copy.data.exists else None, state, verdict
     yield from ((path, size, UNFINISHED, Verdict()) for path, size in extent.unfinished.items())
     for path, size in extent.asides.items():
         # Renaming has kept its fingerprint.
-        was_copied = extent.fingerprints[path] in lineage
-        yield path, size, SET_ASIDE, Verdict() if was_copied else Verdict(ONLY_COPY, True)
+        if extent.fingerprints[path] in lineage:
+            yield path, size, SET_ASIDE, Verdict()
+        else:
+            yield path, size, ONLY, Verdict(ONLY_COPY, True)
 
 
 def _judge_copy(key: str, copy: Copy, extent: Extent, lineage: Collection[str]) -> Verdict:

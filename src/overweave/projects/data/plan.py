@@ -18,6 +18,7 @@ from .copies import WIPED, State, describe_data, find_copies
 from .memory import Places, drop_mounts, recall_places, settle_change
 from .refusals import make_refusals
 from .rules import Action, Situation
+from .views import Outlook
 
 
 class Move(NamedTuple):
@@ -82,11 +83,12 @@ def plan_data(
     removes_orphans: bool = False,
     namesake: Namesake | None = None,
     kept: Mapping[str, Sequence[str]] | None = None,
+    outlook: Outlook | None = None,
 ) -> DataPlan:
     """Plan for services on these ``hosts``, which also stay on the skipped hosts in ``kept``. Raises
     `Refused` unless the rules have an action for each case."""
     places = recall_places(states, bundle.storage)
-    finder = CaseFinder(bundle, states, hosts, places, namesake, kept or {})
+    finder = CaseFinder(bundle, states, hosts, places, namesake, kept or {}, outlook or Outlook())
     decisions = []
     for case in finder.list_cases():
         is_settled = removes_orphans and case.situation is Situation.RENAMED_SERVICE
@@ -149,7 +151,7 @@ def _add_actions(
         if is_move or is_lost or action is Action.SET_ASIDE:
             plan.replaced |= here | {(copy.host, user.service) for user in copy.data.users}
         plan.restarted |= here if is_move or not is_fine else set()
-    if case.situation in (Situation.RENAMED, Situation.DROPPED):
+    if case.situation in (Situation.RENAMED, Situation.DROPPED, Situation.HIDDEN):
         # Compose would hand a container's volume on to the one that replaces it.
         plan.replaced |= {(host, name) for host in states for name in case.services}
     elif case.situation is Situation.RENAMED_SERVICE:
@@ -174,6 +176,10 @@ def _remember_case(plan: DataPlan, case: Case, bundle: Bundle, wanted: list[str]
     there."""
     if case.situation is Situation.DROPPED:
         drop_mounts(plan.places, case.source_key, case.mounts)
+    elif case.situation is Situation.HIDDEN:
+        # The data stays in use.
+        former = plan.places[case.source_key]
+        former["mounts"] = [mount for mount in former["mounts"] if mount not in case.mounts]
     if not case.key or case.situation is Situation.RENAMED_SERVICE:
         return
     place, storage = plan.places[case.key], plan.storage[case.key]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from shlex import quote
 
+from overweave.agent.model.data_keys import parse_key
 from overweave.core.compose import ServiceGroup
 from overweave.core.errors import Refused
 from overweave.core.grouping import group_by_key
@@ -55,6 +56,8 @@ def _join_hosts(copies: Iterable[Copy]) -> str:
 
 def _describe_case(case: Case, choices: Choices, places: Places) -> Iterator[str]:
     yield _describe_situation(case, choices)
+    if case.situation is Situation.DROPPED and parse_key(case.source_key).target:
+        yield "neither its files nor its image declare that volume any more"
     if case.key and places[case.key]["next"]:
         yield f"an earlier run has not finished its move to {', '.join(places[case.key]['next'])}"
     for copy in case.arriving:
@@ -96,6 +99,9 @@ def _describe_situation(case: Case, choices: Choices) -> str:
             )
         case Situation.DROPPED:
             return f"{services} would no longer mount {source}, which has data on {holders}"
+        case Situation.HIDDEN:
+            paths = ", ".join(case.other)
+            return f"{services} would no longer see the data at {paths}, which is in {source} on {holders}"
         case _:
             former = ", ".join(case.other)
             return (
@@ -123,7 +129,9 @@ def _list_hosts(way: Answer, case: Case, actions: dict[str, Action] | None) -> l
     """Return the hosts on which a way has its effect."""
     if case.arriving:
         return [host for host, action in (actions or {}).items() if action in ACTIONS_OF_WAYS[way]]
-    if way is Answer.MOVE or way not in ANSWERS[case.situation]:
+    # Where nothing but the mounts changes, the options do the same, and one is enough.
+    is_repeated = case.situation is Situation.HIDDEN and way is Answer.EMPTY
+    if way is Answer.MOVE or way not in ANSWERS[case.situation] or is_repeated:
         return []
     return [copy.host for copy in case.holders if copy not in case.leaving] or [case.holders[0].host]
 
@@ -142,7 +150,9 @@ def _list_other_ways(
             yield f"`{place_on(_join_hosts(case.holders))}` keeps it with its data"
         elif case.situation is Situation.SECOND_HOST:
             yield f"`separate_data: [{service}]` in the inventory accepts that for good, as for a cache"
-        elif case.situation in (Situation.RENAMED, Situation.DROPPED) and choices.has_files:
+        elif case.situation in (Situation.RENAMED, Situation.DROPPED, Situation.HIDDEN) and choices.has_files:
+            if case.situation is Situation.DROPPED and (target := parse_key(case.source_key).target):
+                yield f"to keep the data, mount a named volume at {target}: it can move into that"
             yield "or undo the change in the Compose file"
         elif case.situation is Situation.OTHER_PROJECT:
             yield f"`--project {quote(case.other[0])}` updates that project instead"

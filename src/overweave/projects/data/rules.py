@@ -23,6 +23,7 @@ class Situation(Enum):
     OTHER_PROJECT = "is in a new project, and one with another name looks the same"
     FEWER_HOSTS = "gives up one of several hosts"
     DROPPED = "no longer mounts its data"
+    HIDDEN = "would see something else at the path of its data"
     RENAMED_SERVICE = "has a new name, and a container with the old one is on its data"
 
 
@@ -75,6 +76,7 @@ ANSWERS: dict[Situation, tuple[Answer, ...]] = {
     Situation.OTHER_PROJECT:   (      USE, EMPTY, LEAVE, SEPARATE),
     Situation.FEWER_HOSTS:     (      USE,        LEAVE, SEPARATE),
     Situation.DROPPED:         (           EMPTY, LEAVE, SEPARATE),
+    Situation.HIDDEN:          (      USE, EMPTY, LEAVE, SEPARATE),
     Situation.RENAMED_SERVICE: (MOVE, USE),
 }
 

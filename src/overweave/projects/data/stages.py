@@ -3,32 +3,42 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from overweave.agent.model.data_keys import (
     make_volume_key,
 )
-from overweave.agent.model.placement import RecordFields
 from overweave.agent.project.state import LABEL
 from overweave.core.grouping import group_by_key
 from overweave.projects.reading.model import Bundle
-from overweave.projects.steps.services import RemoveServices, StopServices
+from overweave.projects.steps.services import RemoveServices, StopForMove
 from overweave.projects.survey.facts import States
 from overweave.remote.steps import Stage, Step
 
+from .copying import CatchUp, CopyAhead, CopyData, MoveStep
 from .plan import DataPlan, Move
-from .steps import CheckRoom, CopyData, RenewPlace
+from .steps import CheckRoom, RenewPlace
+from .transfers import Convoy
 
 WHY = "its data moves"
 
 
-def plan_room_checks(bundle: Bundle, states: States, data: DataPlan) -> Iterator[Step]:
-    paths = {
-        host: RecordFields(folder=s.record["folder"], pins=s.record["pins"]) for host, s in states.items()
-    }
-    for target, moves in group_by_key(
-        (move.target, move) for move in data.moves if not move.is_there
-    ).items():
-        yield CheckRoom(target, "a full disk would leave the service stopped", bundle.remote, moves, paths)
+class DataStages(NamedTuple):
+    """The stages between the records and the starts. Until the ``handover`` has removed a source's
+    containers, its host starts them again if the run fails or is lost."""
+
+    catching_up: Stage
+    stop: Stage
+    data: Stage
+    shared_data: Stage
+    handover: Stage
+
+
+def join_data_stages(projects: Sequence[DataStages]) -> Iterator[Stage]:
+    """Yield stages in which several projects move at once."""
+    for stages in zip(*projects, strict=True):
+        yield replace(stages[0], steps=tuple(step for stage in stages for step in stage.steps))
 
 
 def list_stopping(data: DataPlan, local: Mapping[str, Collection[str]]) -> dict[str, list[str]]:
@@ -42,40 +52,84 @@ def list_stopping(data: DataPlan, local: Mapping[str, Collection[str]]) -> dict[
     return {host: sorted(names) for host, names in stopping.items()}
 
 
-def plan_data_stages(
-    bundle: Bundle,
-    states: States,
-    data: DataPlan,
-    stopping: Mapping[str, Sequence[str]],
-    exclude_services: Callable[[str, Collection[str]], Step],
-) -> Iterator[Stage]:
-    """Yield the stages. ``exclude_services`` takes services out of a host's Compose files, so that nobody
-    starts them there meanwhile."""
-    remote, stops = bundle.remote, list[Step]()
-    for host, names in stopping.items():
-        stops.append(StopServices(host, WHY, remote, names, states[host].list_running(names)))
-        stops += [exclude_services(host, names)] if states[host].has_files else []
-    for host, names in group_by_key(sorted(data.replaced)).items():
-        state = states[host]
-        if found := [n for n in names if state.list_containers(n) and n not in stopping.get(host, ())]:
-            stops.append(RemoveServices(host, "the data changes", remote, found, state.list_running(found)))
-    yield Stage("stop", tuple(stops))
-    copies = (
-        CopyData(move.target, "its service needs it here", remote, move, _make_labels(bundle, move))
-        for move in data.moves
-        if not move.is_there
-    )
-    renewals = (
-        RenewPlace(host, "you have said so", remote, key, aside) for host, key, aside in data.renewals
-    )
-    yield Stage("data", (*copies, *renewals))
-    handovers = (
-        RemoveServices(
-            host, WHY, remote, names, (), [m.source_key for m in data.moves if m.source == host], False
+@dataclass
+class MovePlanner:
+    bundle: Bundle
+    states: States
+    data: DataPlan
+    convoy: Convoy
+
+    def plan_room_checks(self) -> Iterator[Step]:
+        for target, moves in group_by_key((move.target, move) for move in self._list_copied()).items():
+            sizes = {move.key: self.convoy.get_transfer(move).size for move in moves}
+            why = "a full disk would leave the service stopped"
+            yield CheckRoom(target, why, self.bundle.remote, sizes, self.states[target].paths)
+
+    def plan_first_copies(self) -> Stage:
+        return Stage(
+            "copy", self._make_steps(CopyAhead, "its service stops only for the rest", self._list_early())
         )
-        for host, names in stopping.items()
-    )
-    yield Stage("handover", tuple(handovers))
+
+    def plan_stages(
+        self, stopping: Mapping[str, Sequence[str]], exclude_services: Callable[[str, Collection[str]], Step]
+    ) -> DataStages:
+        """``exclude_services`` takes services out of a host's Compose files, so that nobody starts them there
+        meanwhile."""
+        remote, moves, why = self.bundle.remote, self.data.moves, "its service needs it here"
+        renewals = (
+            RenewPlace(host, "you have said so", remote, key, aside)
+            for host, key, aside in self.data.renewals
+        )
+        carried = [move for move in moves if not move.is_there and self.convoy.get_transfer(move).carrier]
+        handovers = (
+            RemoveServices(
+                host, WHY, remote, names, (), [m.source_key for m in moves if m.source == host], False
+            )
+            for host, names in stopping.items()
+        )
+        return DataStages(
+            Stage("catch up", self._make_steps(CatchUp, "that shortens the stop", self._list_early())),
+            Stage("stop", tuple(self._plan_stops(stopping, exclude_services)), guarded=True),
+            Stage("data", (*self._make_steps(CopyData, why, self._list_copied()), *renewals)),
+            Stage("shared data", self._make_steps(CopyData, why, carried)),
+            Stage("handover", tuple(handovers), commits=True),
+        )
+
+    def _list_copied(self) -> list[Move]:
+        moves = self.data.moves
+        return [move for move in moves if not (move.is_there or self.convoy.get_transfer(move).carrier)]
+
+    def _list_early(self) -> list[Move]:
+        return [move for move in self._list_copied() if not self.convoy.get_transfer(move).without_rsync]
+
+    def _make_steps(self, kind: type[MoveStep], why: str, moves: Sequence[Move]) -> tuple[Step, ...]:
+        return tuple(
+            kind(
+                move.target,
+                why,
+                self.bundle.remote,
+                move,
+                self.convoy.get_transfer(move),
+                _make_labels(self.bundle, move),
+                {host: self.states[host].paths for host in (move.source, move.target)},
+            )
+            for move in moves
+        )
+
+    def _plan_stops(
+        self, stopping: Mapping[str, Sequence[str]], exclude_services: Callable[[str, Collection[str]], Step]
+    ) -> Iterator[Step]:
+        remote = self.bundle.remote
+        for host, names in stopping.items():
+            state = self.states[host]
+            ids = [container.id for container in state.list_containers(*names) if container.is_running]
+            yield StopForMove(host, WHY, remote, names, state.list_running(names), ids)
+            if state.has_files:
+                yield exclude_services(host, names)
+        for host, names in group_by_key(sorted(self.data.replaced)).items():
+            state = self.states[host]
+            if found := [n for n in names if state.list_containers(n) and n not in stopping.get(host, ())]:
+                yield RemoveServices(host, "the data changes", remote, found, state.list_running(found))
 
 
 def _make_labels(bundle: Bundle, move: Move) -> dict[str, str] | None:

@@ -1,4 +1,4 @@
-"""The steps that copy a project's data, and that record where it is."""
+"""The steps that prepare and clear the places of a project's data, and that record where it is."""
 
 from __future__ import annotations
 
@@ -13,20 +13,11 @@ from overweave.agent.model.data_keys import (
 )
 from overweave.agent.model.placement import OWN, Placement, RecordFields, is_anonymous
 from overweave.agent.project.copies import remove_copy
-from overweave.agent.project.data import (
-    leave_data,
-    measure_data,
-    receive_data,
-    renew_place,
-    require_room,
-    seal_data,
-    send_data,
-)
+from overweave.agent.project.data import leave_data, renew_place, require_room
 from overweave.agent.project.frames import ANSWER, NEED
 from overweave.agent.project.records import update_record
 from overweave.agent.project.restore import restore_backup
 from overweave.core.frozen import frozen
-from overweave.core.protocols import Activity
 from overweave.projects.reading.local_files import LocalFile
 from overweave.projects.steps.base import ProjectStep, explain_failure
 from overweave.projects.survey.facts import survey_host
@@ -34,54 +25,21 @@ from overweave.remote.steps.context import StepContext
 
 from .copies import describe_data
 from .memory import make_place
-from .plan import Move
 
 
 @frozen
 class CheckRoom(ProjectStep):
-    moves: Sequence[Move]
-    paths: Mapping[str, RecordFields]
-    """The ``folder`` and ``pins`` of each host, which may not be recorded yet."""
+    """``sizes`` has the bytes that arrive, by key, and ``paths`` are the host's `HostState.paths`."""
+
+    sizes: Mapping[str, int]
+    paths: RecordFields
 
     def __str__(self) -> str:
         return "check that the data fits"
 
     def run(self, context: StepContext) -> None:
-        sizes = {
-            move.key: self.project.call(
-                context, move.source, measure_data, key=move.source_key, paths=self.paths[move.source]
-            )
-            for move in self.moves
-        }
         with explain_failure("nothing was stopped. Make room there; `overweave data` lists outdated copies"):
-            self._call(context, require_room, sizes=sizes, paths=self.paths[self.host])
-
-
-@frozen
-class CopyData(ProjectStep):
-    """``labels`` are those of a new volume, if the source's don't fit."""
-
-    move: Move
-    labels: Mapping[str, str] | None
-
-    def __str__(self) -> str:
-        move = self.move
-        into = f" into {describe_data(move.key)}" if move.key != move.source_key else ""
-        return f"copy and verify {describe_data(move.source_key)} from {move.source}{into}"
-
-    def run(self, context: StepContext) -> None:
-        move, project = self.move, self.project
-        with (
-            explain_failure(f"the data is whole on {move.source}"),
-            project.open(context, move.source, send_data, key=move.source_key) as sender,
-            project.open(context, self.host, receive_data, key=move.key, labels=self.labels) as receiver,
-        ):
-            receiver.send(NEED, head := sender.expect(NEED))
-            receiver.send_streams([sender.read_chunks()], describe_data(move.source_key), head["size"])
-            context.progress(self.host, Activity("comparing the copy with its source"))
-            receiver.send(ANSWER, sent := sender.receive_answer())
-            receiver.receive_answer()
-        project.call(context, move.source, seal_data, key=move.source_key, seal=sent["seal"])
+            self._call(context, require_room, sizes=dict(self.sizes), paths=self.paths)
 
 
 @frozen

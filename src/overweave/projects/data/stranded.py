@@ -10,11 +10,15 @@ from overweave.remote.steps import Step
 
 
 class Stranded(NamedTuple):
+    """A service ``is_back`` if it runs on its source again, and ``is_settled`` if its move is undone, too."""
+
     project: str
     service: str
     source: str
     target: str
     has_started: bool
+    is_back: bool = False
+    is_settled: bool = False
 
 
 def find_stranded(

@@ -6,11 +6,14 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field
 
+from overweave.agent.data.sharing import list_sharing_groups
 from overweave.agent.model.placement import Drain
 from overweave.agent.model.releases import DRAIN, UNDRAIN, History
 from overweave.agent.project.records import mark_host
+from overweave.agent.project.state import STOPPED
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
+from overweave.overlay.session import Session
 from overweave.projects.planning.placement import Wishes
 from overweave.projects.releases.advice import advise_on_unfinished
 from overweave.projects.releases.history import find_history, is_whole
@@ -19,6 +22,8 @@ from overweave.projects.survey.facts import States, find_placement, require_read
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
 from overweave.remote.steps.context import StepContext
+
+from .staying import Staying, join_groups
 
 
 @frozen
@@ -32,21 +37,29 @@ class MarkHost(ProjectStep):
         self._call(context, mark_host, drain=self.drain)
 
 
+def survey_sharing(session: Session, host: str) -> list[list[str]]:
+    """Return the groups of services, as PROJECT/SERVICE, that have the same data on a host."""
+    return RemoteProject("").call(session, host, list_sharing_groups)
+
+
 def plan_mark(host: str, drain: Drain | None) -> Stage:
     return Stage("mark", (MarkHost(host, "`up` goes by it", RemoteProject(""), drain),))
 
 
 def choose_places(
-    projects: Mapping[str, States], host: str, targets: Sequence[str], earlier: Drain | None
+    projects: Mapping[str, States], host: str, targets: Sequence[str], earlier: Drain | None, staying: Staying
 ) -> tuple[dict[str, Wishes], Drain]:
     """Return the new hosts of each project's services, and the host's mark. ``earlier`` is its present one.
 
-    A project's services go to the one of the ``targets`` that has the fewest, so tied ones stay together.
+    The services of a project, and of all that share data with it, go to the one of the ``targets`` that has
+    the fewest. So tied ones stay together.
     """
     placed = {name: find_placement(states) for name, states in projects.items()}
     load = Counter(h for found in placed.values() for hosts in found["services"].values() for h in hosts)
     former = {name: dict(services) for name, services in (earlier["former"] if earlier else {}).items()}
     wishes: dict[str, Wishes] = {}
+    groups = join_groups([name.partition("/")[0] for name in group] for group in staying.sharing)
+    rankings: dict[str, list[str]] = {}
     for name, states in projects.items():
         if states[host].damage and states[host].containers:
             require_readable(name, states)
@@ -55,16 +68,31 @@ def choose_places(
         services = placed[name]["services"]
         cut_off = _list_moving(find_history(states), former.get(name, ()))
         places = {service: services[service] for service in cut_off if service in services}
+        leader = next((min(group) for group in groups if name in group), name)
+        ranking = rankings.setdefault(leader, sorted(targets, key=lambda other: load[other]))
         for service in (service for service, hosts in services.items() if host in hosts):
-            staying = [other for other in services[service] if other != host]
-            free = sorted((other for other in targets if other not in staying), key=lambda other: load[other])
-            if not (staying or free):
+            remaining = [other for other in services[service] if other != host]
+            free = [other for other in ranking if other not in remaining]
+            if not (remaining or free):
                 raise Refused(f"no other host can take {name}/{service}", hint="add one, or undo a drain")
-            places[service] = [*staying, *free[:1]]
+            places[service] = [*remaining, *free[:1]]
             former.setdefault(name, {})[service] = services[service]
         load.update(other for hosts in places.values() for other in hosts)
         wishes |= {name: places} if places else {}
-    return wishes, Drain(former=former)
+    stopped = {name: list_stopped(name, projects[name], places, earlier) for name, places in wishes.items()}
+    return wishes, Drain(former=former, stopped={name: own for name, own in stopped.items() if own})
+
+
+def list_stopped(project: str, states: States, services: Collection[str], mark: Drain | None) -> list[str]:
+    """Return those of some services that have containers, and don't run. For one whose move was cut off, only
+    the drain's ``mark`` can tell whether it was stopped before."""
+    unfinished, stopped = find_history(states)["unfinished"], []
+    for name in sorted(services):
+        found = {container.state for state in states.values() for container in state.list_containers(name)}
+        is_marked = mark and name in mark["stopped"].get(project, ())
+        if found <= {*STOPPED} and (is_marked if name in unfinished else found):
+            stopped.append(name)
+    return stopped
 
 
 def choose_former_places(

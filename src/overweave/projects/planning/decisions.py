@@ -10,6 +10,7 @@ from overweave.core.model import Images
 from overweave.projects.data.cases import Namesake
 from overweave.projects.data.plan import DataPlan, plan_data
 from overweave.projects.data.stages import list_stopping
+from overweave.projects.data.views import Outlook
 from overweave.projects.hosts.skipping import find_kept_hosts
 from overweave.projects.images.plan import ImagePlan, ImagePlanner
 from overweave.projects.reading.model import Build, Bundle
@@ -18,17 +19,20 @@ from overweave.projects.survey.compose_program import FIRST_WITH_STABLE_HASH, Ho
 from overweave.projects.survey.facts import States, find_placement
 
 from .intent import Intent
-from .placement import Place, drop_drained, place_services
+from .placement import Place, drop_drained, place_services, require_undrained
 
 
 @frozen
 class Surroundings:
-    """What a project meets on the hosts. ``neighbours`` are the run's other projects."""
+    """What a project meets on the hosts. ``neighbours`` are the run's other projects, and ``addresses`` those
+    by which the user reaches the hosts."""
 
     compose: Mapping[str, HostCompose] = field(default_factory=dict)
     archives: Images = field(default_factory=Images)
     neighbours: Collection[str] = ()
     namesake: Namesake | None = None
+    outlook: Outlook = field(default_factory=Outlook)
+    addresses: Mapping[str, str] = field(default_factory=dict)
 
     def can_build(self, host: str, builds: Iterable[Build]) -> bool:
         return host not in self.compose or not self.compose[host].find_builder_problem(builds)
@@ -72,6 +76,7 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
     former = {name: version["hosts"] for name, version in versions.items()}
     places = place_services(bundle, states, wishes, intent.choices, drained, intent.away, former)
     hosts = {name: place.hosts for name, place in places.items()}
+    require_undrained(states, hosts, intent.choices, drained)
     local = {host: [name for name in hosts if host in hosts[name]] for host in states}
     kept = find_kept_hosts(bundle, find_placement(states), wishes, intent.away)
     data = plan_data(
@@ -82,6 +87,7 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
         removes_orphans=intent.remove_orphans,
         namesake=around.namesake,
         kept=kept,
+        outlook=around.outlook,
     )
     stopping = list_stopping(data, local)
     images = ImagePlanner(

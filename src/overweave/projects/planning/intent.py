@@ -10,6 +10,7 @@ from typing import NamedTuple
 from overweave.agent.model.releases import UP
 from overweave.core.frozen import frozen
 from overweave.projects.data.choices import Choices
+from overweave.projects.data.views import Volumes
 from overweave.projects.releases.history import Target
 
 from .placement import Wishes
@@ -44,6 +45,8 @@ class Intent:
     - ``away``: the hosts that the run skips.
     - ``target``: the kept versions that the services get, without any job; None for the user's files.
     - ``forced``: the services that are recreated even if nothing has changed.
+    - ``stopped``: the services that get containers on a new host, and don't start.
+    - ``volumes``: those of the images that this run has pulled or built already.
     - ``moves_tags_back``: the images' names mean the target's images again, also if we did not build them.
     - ``refetched``: the services that take a new image if no host has that of the target.
     - ``kept_releases``: 0 keeps the number that the hosts have.
@@ -58,6 +61,8 @@ class Intent:
     target: Target | None = None
     restore: Restore | None = None
     forced: Collection[str] = ()
+    stopped: Collection[str] = ()
+    volumes: Volumes = field(default_factory=dict)
     pull: bool = False
     moves_tags_back: bool = False
     refetched: Collection[str] = ()

@@ -12,14 +12,16 @@ from overweave.agent.model.data_keys import (
     make_volume_key,
 )
 from overweave.agent.model.needs import Holder, Needs, Ports
+from overweave.agent.model.placement import is_host_path, is_within
 from overweave.core.declared_networks import PREDEFINED_NETWORKS
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, warning
 from overweave.core.printable import to_safe_line
 from overweave.overlay.interface.lookup import backend_of
 from overweave.projects.data.plan import DataPlan
+from overweave.projects.data.views import Location
 from overweave.projects.reading.model import Bundle
-from overweave.projects.survey.facts import States
+from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import abbreviate_names
 
@@ -44,7 +46,15 @@ def describe_needs(bundle: Bundle) -> Needs:
         "paths": sorted({path for service in services for path in service.host_paths}),
         "names": sorted({service.container_name for service in services} - {""}),
         "volumes": sorted({name for service in services for name in service.external_volumes}),
+        "mounted": sorted({path for name in bundle.services for path in _list_borrowed_paths(bundle, name)}),
     }
+
+
+def _list_borrowed_paths(bundle: Bundle, name: str) -> Iterator[str]:
+    """Yield the paths of the host that a service mounts, and that are no data of its project."""
+    for mount in bundle.services[name].mounts.values():
+        if is_host_path(mount.key) and not any(map(Location(mount.key).lies_in, bundle.storage)):
+            yield mount.path
 
 
 def _describe_ports(ports: Ports, other: Ports) -> str:
@@ -83,7 +93,8 @@ class ObstacleFinder:
         self._bundle, self._states, self._leaving, self._neighbours = bundle, states, leaving, neighbours
         self._starting = [(host, name) for host, name in starting if bundle.services[name].replicas]
 
-    def list_refusals(self, data: DataPlan) -> Iterator[Refused]:
+    def list_refusals(self, data: DataPlan, arriving: Collection[Pair]) -> Iterator[Refused]:
+        """``arriving`` has each host and path that the run fills with data, also for another project."""
         filled = {(move.target, move.key) for move in data.moves}
         for host, name in self._starting:
             service, state = self._bundle.services[name], self._states[host]
@@ -106,6 +117,7 @@ class ObstacleFinder:
                         hint="put it there: of a project's files, `up` copies only those with a "
                         "relative path",
                     )
+            yield from self._check_borrowed_paths(host, name, arriving)
             for volume in service.external_volumes:
                 if volume in state.missing_volumes and (host, make_volume_key(volume)) not in filled:
                     yield Refused(
@@ -114,6 +126,23 @@ class ObstacleFinder:
                         host=host,
                         hint=f"`docker volume create {quote(volume)}` there makes an empty one",
                     )
+
+    def _check_borrowed_paths(self, host: str, name: str, arriving: Collection[Pair]) -> Iterator[Refused]:
+        """Refuse a new host on which a service would get an empty folder for a path that it has elsewhere."""
+        placed = find_placement(self._states)["services"].get(name, [])
+        states = self._states
+        former = [at for at in states if at in placed or states[at].list_containers(name)]
+        for path in () if states[host].list_containers(name) else _list_borrowed_paths(self._bundle, name):
+            having = [at for at in former if states[at].machine and path not in states[at].empty_paths]
+            is_filled = any(
+                at == host and top and (is_within(path, top) or is_within(top, path)) for at, top in arriving
+            )
+            if having and path in states[host].empty_paths and not is_filled:
+                yield Refused(
+                    f"service {name} mounts {to_safe_line(path)}, which {having[0]} has and this host lacks",
+                    host=host,
+                    hint="put it there, or leave the service where it is",
+                )
 
     def list_yielding(self) -> list[Pair]:
         """Return the services that have to stop early, because another one takes over a port of theirs."""

@@ -42,6 +42,23 @@ def drop_drained(
     return kept
 
 
+def require_undrained(
+    states: States, hosts: Mapping[str, Sequence[str]], choices: Choices, drained: Collection[str]
+) -> None:
+    """Raise `Refused` if a project that is down would start on a drained host. The drain has not moved it."""
+    usable = [host for host in states if host not in drained]
+    for host in drained if find_placement(states)["is_down"] else ():
+        if names := [name for name, own in hosts.items() if host in own]:
+            ways = [f"`overweave drain {quote(host)} --undo` ends the drain"]
+            if usable:
+                others = {n: [h for h in hosts[n] if h not in drained] or usable[:1] for n in names}
+                options = " ".join(f"--place {choices.qualify(n)}={','.join(others[n])}" for n in names)
+                ways.insert(0, f"`{options}` takes another host")
+            raise Refused(
+                f"{', '.join(names)} would start on {host}, which is drained", hint="\n  -> ".join(ways)
+            )
+
+
 def _has_remained(states: States, service: str, host: str) -> bool:
     """Return whether a host still has the valid copy of a service's data, as after an interrupted drain."""
     return any(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from typing import NamedTuple
 
 from overweave.agent.model.placement import Deployment, Placement
 from overweave.agent.model.shipping import CONTROL, RECORD, find_affected
@@ -14,9 +15,11 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.overlay.doctor.proxies import Located
 from overweave.projects.addresses.promises import Demand
-from overweave.projects.data.stages import plan_data_stages, plan_room_checks
+from overweave.projects.data.stages import DataStages, MovePlanner
 from overweave.projects.data.steps import RestoreBackup
+from overweave.projects.data.transfers import Convoy
 from overweave.projects.hosts.skipping import describe_abandonment, list_lost_hosts
+from overweave.projects.hosts.staying import describe_moved_ports
 from overweave.projects.images.plan import ImagePlan
 from overweave.projects.reading.model import Bundle
 from overweave.projects.releases.stages import plan_release_stages
@@ -58,10 +61,22 @@ class FileChanges:
     """Those of the unused files that no container has mounted."""
 
 
+class Guess(NamedTuple):
+    """The ``volumes`` that a plan takes an ``image`` to declare, which a ``host`` has yet to get."""
+
+    host: str
+    image: str
+    volumes: Sequence[str] | None
+
+
 @frozen
 class ProjectPlan:
-    """``preparation`` touches nothing that runs, so that of all projects comes first.
+    """``preparation`` touches nothing that runs, so that of all projects comes first. The ``records``, the
+    ``data_stages`` and the ``rollout`` follow it.
 
+    - ``is_joint``: see `Convoy`.
+    - ``guesses``: by service with data.
+    - ``changes_data``: it does more to data than to move it.
     - ``moving``: the source and the target of each service that stops for a move.
     - ``variables``, ``attachments``: the variables, and the files of secrets and configs, that change.
     - ``warnings``: why the application may not answer.
@@ -74,7 +89,11 @@ class ProjectPlan:
     bundle: Bundle = field(repr=False)
     places: Mapping[str, Place]
     preparation: Plan
-    changes: Plan
+    records: Plan
+    data_stages: DataStages
+    rollout: Plan
+    is_joint: bool
+    guesses: Mapping[str, Guess]
     notes: Sequence[str]
     containers: Sequence[Located] = field(repr=False)
     moving: Mapping[str, tuple[str, str]]
@@ -98,14 +117,18 @@ class ProjectPlan:
         return self.bundle.name
 
     @property
+    def changes(self) -> Plan:
+        return make_plan(*self.records.stages, *self.data_stages, *self.rollout.stages)
+
+    @property
     def hosts(self) -> dict[str, tuple[str, ...]]:
         return {name: place.hosts for name, place in self.places.items()}
 
 
-def plan_project(packer: Packer, files: Mapping[str, FileChanges]) -> ProjectPlan:
+def plan_project(packer: Packer, files: Mapping[str, FileChanges], convoy: Convoy) -> ProjectPlan:
     """Plan a project, given the hosts' answers to the packer's shipments. Raises `Refused` for what would
     keep a service from starting."""
-    return _ProjectPlanner(packer.decisions, packer, files).plan_project()
+    return _ProjectPlanner(packer.decisions, packer, files, convoy).plan_project()
 
 
 @dataclass
@@ -113,11 +136,14 @@ class _ProjectPlanner:
     decided: Decisions
     packer: Packer
     files: Mapping[str, FileChanges]
+    convoy: Convoy
 
     def plan_project(self) -> ProjectPlan:
         decided, starts = self.decided, self._starts
         bundle, states, data = decided.bundle, decided.states, decided.data
-        decided.images.require_images({name for name, _ in starts})
+        decided.images.require_images(
+            {name for name, _ in starts} | {n for _, n in self._starter.list_created()}
+        )
         early, late = self._plan_removals()
         placement = self._make_placement()
         begin, end = plan_release_stages(
@@ -134,11 +160,17 @@ class _ProjectPlanner:
         updated = {name for name, host in starts if states[host].runs(name)}
         doubts = self._addresses.list_doubts(demands := self._starter.list_demands(starts))
         doubted = {doubt.network for doubt in doubts}
+        checks = Stage("checks", tuple(self._plan_checks()))
         return ProjectPlan(
             bundle=bundle,
             places=decided.places,
-            preparation=make_plan(Stage("checks", tuple(self._plan_checks())), begin, *decided.images.stages),
-            changes=make_plan(*self._plan_changes(placement, early, late), end),
+            # The long copy precedes all records, so that its interruption leaves nothing half done.
+            preparation=make_plan(checks, self._moves.plan_first_copies(), begin, *decided.images.stages),
+            records=make_plan(*self._plan_records(placement)),
+            data_stages=self._moves.plan_stages(decided.stopping, self._exclude_services),
+            rollout=make_plan(*self._plan_rollout(placement, early, late), end),
+            is_joint=self.convoy.is_joint,
+            guesses=self._list_guesses(),
             notes=[
                 *self._list_notes(placement),
                 *dict.fromkeys(doubt.note for doubt in doubts),
@@ -159,7 +191,7 @@ class _ProjectPlanner:
             unfollowed={name for name in updated if doubted.intersection(bundle.services[name].networks)},
             demands=demands,
             started={name for name, _ in starts},
-            changes_data=bool(data.moves or data.renewals or data.replaced),
+            changes_data=bool(data.renewals or {name for _, name in data.replaced} - data.moving.keys()),
             lost_hosts=list_lost_hosts(placement),
             outcomes=list_outcomes(
                 bundle,
@@ -193,6 +225,21 @@ class _ProjectPlanner:
             old_compose=[host for host in decided.states if decided.around.has_old_compose(host)],
             addresses=self._addresses.scope,
         )
+
+    @cached_property
+    def _moves(self) -> MovePlanner:
+        return MovePlanner(self.decided.bundle, self.decided.states, self.decided.data, self.convoy)
+
+    def _list_guesses(self) -> dict[str, Guess]:
+        decided, guesses = self.decided, {}
+        bundle, images, assumed = decided.bundle, decided.images, decided.around.outlook.volumes
+        for name in {*decided.around.outlook.keepers} - decided.intent.volumes.keys():
+            for host in decided.hosts[name][:1] if name not in images.missing else ():
+                image = images.get_image(bundle, host, name)
+                is_copied = (host, image) in images.expected and name in assumed
+                if (host, image) in images.changed and not is_copied:
+                    guesses[name] = Guess(host, image, assumed.get(name))
+        return guesses
 
     @cached_property
     def _addresses(self) -> AddressPlanner:
@@ -240,20 +287,25 @@ class _ProjectPlanner:
         for host in filter(decided.local.get, self._rewritten):
             shipment = self.packer.shipments[host]
             yield VerifyProject(host, why, decided.bundle.remote, shipment.services, shipment)
-        yield from plan_room_checks(decided.bundle, decided.states, decided.data)
+        yield from self._moves.plan_room_checks()
 
-    def _plan_changes(
+    def _plan_records(self, placement: Placement) -> Iterator[Stage]:
+        decided, started = self.decided, self._starter.started
+        yield from plan_records(
+            decided.bundle, decided.states, placement, decided.data, decided.images.tags, started
+        )
+        yield from self._addresses.plan_first_stage()
+
+    def _plan_rollout(
         self, placement: Placement, early: Sequence[RemoveServices], late: Sequence[RemoveServices]
     ) -> Iterator[Stage]:
         decided, shipments, starting = self.decided, self.packer.shipments, self._starting_hosts
         bundle, states, data = decided.bundle, decided.states, decided.data
-        yield from plan_records(bundle, states, placement, data, decided.images.tags, self._starter.started)
-        yield from self._addresses.plan_first_stage()
-        yield from plan_data_stages(bundle, states, data, decided.stopping, self._exclude_services)
         yield Stage("removal", (*self._settle_updates(), *early, *self._clear_obstacles(early)))
         yield Stage("files", tuple(self._copy_control_files(h, shipments[h]) for h in self._rewritten))
         yield Stage("restore", tuple(self._restore_backup()))
         yield from self._starter.plan_stages(self._starts, self._copy_mounted_files)
+        yield self._starter.plan_creations(self._copy_mounted_files)
         yield Stage("jobs", tuple(self._copy_job_files()))
         yield Stage("clean-up", (*late, *self._plan_cleanup()))
         if self._starts or early or late or any(state.record["journal"] for state in states.values()):
@@ -266,7 +318,9 @@ class _ProjectPlanner:
         yield from describe_other_deployer(bundle.name, find_last_deployment(states), self._deployed)
         yield from bundle.notes
         yield from describe_differences(bundle, decided.hosts)
+        yield from describe_moved_ports(bundle, states, decided.hosts, decided.around.addresses)
         yield from decided.data.notes
+        yield from self.convoy.notes
         yield from dict.fromkeys(decided.images.notes)
         for host, name in self._list_unplaced():
             if name not in bundle.services and name not in decided.dropped:
@@ -311,9 +365,9 @@ class _ProjectPlanner:
         """Return the stops that free ports for other services. Raises `Refused` for all other obstacles."""
         decided, why = self.decided, "another service gets its port"
         leaving = decided.removed | {(step.host, name) for step in removals for name in step.services}
-        starting = [(host, name) for name, host in self._starts]
+        starting = [*((host, name) for name, host in self._starts), *self._starter.list_created()]
         finder = ObstacleFinder(decided.bundle, decided.states, starting, leaving, decided.around.neighbours)
-        raise_refusals(list(finder.list_refusals(decided.data)))
+        raise_refusals(list(finder.list_refusals(decided.data, self.convoy.arriving)))
         return [
             StopServices(host, why, decided.bundle.remote, names, decided.states[host].list_running(names))
             for host, names in group_by_key(finder.list_yielding()).items()

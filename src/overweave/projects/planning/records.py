@@ -19,6 +19,7 @@ from overweave.core.grouping import group_by_key
 from overweave.projects.data.plan import DataPlan
 from overweave.projects.data.rules import Answer
 from overweave.projects.data.steps import LeaveData, RememberData
+from overweave.projects.data.views import describe_view
 from overweave.projects.hosts.skipping import find_abandoned_hosts, find_hosts_behind
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.projects.steps.records import RecordPlacement
@@ -61,6 +62,8 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         separate_data=sorted(intent.choices.services.get(Answer.SEPARATE, ())),
         is_down=False,
         data=decided.data.places,
+        views={name: view for name, view in last["views"].items() if name in orphans}
+        | {name: {at: list(seen) for at, seen in describe_view(bundle, name).items()} for name in hosts},
         behind=find_hosts_behind(last, placed, hosts, intent.away),
         abandoned=find_abandoned_hosts(last, placed, states),
     )

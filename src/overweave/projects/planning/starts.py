@@ -20,6 +20,7 @@ from overweave.projects.reading.model import HEALTH_CONDITION, JOB_CONDITION, Bu
 from overweave.projects.releases.history import find_history
 from overweave.projects.steps.services import (
     AwaitServices,
+    CreateServices,
     Lookout,
     Pause,
     RevisitServices,
@@ -96,6 +97,8 @@ class StartPlanner:
         """``affected`` has the services that see a changed file, by host."""
         starts: dict[tuple[str, str], str] = {}
         for name, host in ((name, host) for name, hosts in self.hosts.items() for host in hosts):
+            if name in self.intent.stopped:
+                continue
             if self.skips_job(name, host):
                 continue
             if reason := self._find_reason(name, host, affected[host], starts):
@@ -104,6 +107,37 @@ class StartPlanner:
             for host in self.hosts[name]:
                 starts.setdefault((name, host), "runs with each update")
         return starts
+
+    def list_created(self) -> list[tuple[str, str]]:
+        """Return each host and stopped service that lacks containers there."""
+        return [
+            (host, name)
+            for name, hosts in self.hosts.items()
+            for host in (hosts if name in self.intent.stopped else ())
+            if not self.skips_job(name, host)
+            and ((host, name) in self.removed or not self.states[host].list_containers(name))
+        ]
+
+    def plan_creations(self, copy_files: Callable[[str, Collection[str]], Iterable[Step]]) -> Stage:
+        steps: list[Step] = []
+        for host, names in group_by_key(self.list_created()).items():
+            step = CreateServices(
+                host,
+                "a stopped service stays stopped",
+                self.bundle.remote,
+                self._list_digests(names),
+                inputs={name: self.bundle.services[name].input_arguments for name in names},
+                data=self.data.list_keys(*names),
+                named=list(self.data.name_volumes(host, names)),
+            )
+            steps += (*copy_files(host, names), step)
+        return Stage("stopped services", tuple(steps))
+
+    def _list_digests(self, names: Iterable[str]) -> dict[str, tuple[str, str, dict[str, str]]]:
+        services = self.bundle.services
+        return {
+            n: (services[n].settings, services[n].content, self.bundle.digest_variables(n)) for n in names
+        }
 
     def skips_job(self, name: str, host: str) -> bool:
         """Return whether a service of a kept release is one that ends by itself. An old migration may fail on
@@ -224,16 +258,15 @@ class StartPlanner:
             reached |= services[name].dependencies.keys() & local if name in reached else set()
         staying = [name for name in names if (host, name) not in self.removed]
         # Without the option, Compose would run a finished job again, or start what the user has left out.
-        no_deps = host not in self.old_compose or bundle.unselected or self._jobs & reached.difference(names)
+        idle = {*self._jobs, *self.intent.stopped}
+        no_deps = host not in self.old_compose or bundle.unselected or idle & reached.difference(names)
         return StartServices(
             host,
             "; ".join(f"{name} {starts[name, host]}" for name in names),
             bundle.remote,
             names,
             self.states[host].list_running(staying),
-            digests={
-                n: (services[n].settings, services[n].content, bundle.digest_variables(n)) for n in names
-            },
+            digests=self._list_digests(names),
             follows={name: self._list_followed(name, host) for name in names},
             inputs={name: services[name].input_arguments for name in names},
             forced=sorted({*names}.intersection(self.intent.forced)),

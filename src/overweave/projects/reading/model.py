@@ -133,6 +133,7 @@ class Service:
     dependencies: Mapping[str, Dependency]
     links: list[str]
     mounts: Mapping[str, Mount]
+    tmpfs_targets: tuple[str, ...]
     env_files: list[dict[str, Any]]
     inputs: Tree
     attached: Mapping[str, Tree]
@@ -160,9 +161,6 @@ class Service:
         """What a host needs to compute `Started.inputs`."""
         return {"paths": self.host_inputs, "images": list(self.volume_images.values())}
 
-    def get_mount_key(self, target: str) -> str:
-        return self.mounts[target].key if target in self.mounts else ""
-
     @property
     def socket_targets(self) -> list[str]:
         """Where it mounts Docker's socket."""
@@ -171,10 +169,15 @@ class Service:
 
 @frozen
 class Storage:
-    """A volume or folder that may hold data, the services that use it, and each one's writable targets."""
+    """A volume or folder that may hold data, the services that use it, and each one's writable targets.
+
+    The ``seeds`` are writable mounts of a text file that the user has. That is a setting, of which each host
+    can have a copy, until a service writes to it.
+    """
 
     services: tuple[str, ...]
     mounts: tuple[tuple[str, str], ...]
+    seeds: tuple[tuple[str, str], ...] = ()
 
     @property
     def is_writable(self) -> bool:

@@ -104,13 +104,15 @@ class MountReader:
                 self._make_path_key(paths[find_outermost(str(source), paths)])
                 if kind == "path"
                 else make_volume_key(str(source)),
-                (name, "" if is_config_file(source) else target),
+                (name, target, kind == "path" and is_config_file(source)),
             )
             for kind, source, name, target in uses
         )
         return {
             key: Storage(
-                tuple(sorted({name for name, _ in found})), tuple(sorted(use for use in found if use[1]))
+                tuple(sorted({name for name, _, _ in found})),
+                tuple(sorted((name, target) for name, target, is_seed in found if target and not is_seed)),
+                tuple(sorted((name, target) for name, target, is_seed in found if target and is_seed)),
             )
             for key, found in users.items()
         }

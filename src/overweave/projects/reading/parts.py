@@ -65,6 +65,7 @@ def _merge_storage(parts: Sequence[Bundle]) -> dict[str, Storage]:
         key: Storage(
             tuple(sorted(name for storage in found for name in storage.services)),
             tuple(sorted(mount for storage in found for mount in storage.mounts)),
+            tuple(sorted(seed for storage in found for seed in storage.seeds)),
         )
         for key, found in group_by_key(entry for part in parts for entry in part.storage.items()).items()
     }

@@ -115,6 +115,7 @@ class ServiceReader:
             dependencies=self._read_dependencies(body),
             links=list(map(str, body.get("links") or ())),
             mounts=mounts,
+            tmpfs_targets=_list_tmpfs_targets(body),
             env_files=[entry | {"path": relate_path(path, self.folder)} for path, entry in env_files.items()],
             inputs=inputs,
             attached=attached,
@@ -270,6 +271,11 @@ def _list_outward_settings(body: Mapping[str, Any]) -> list[dict[str, Any]]:
         {key: value for key, value in definition.body.items() if key not in OWN_NUMBERS}
         for definition in body["definitions"]
     ]
+
+
+def _list_tmpfs_targets(body: Mapping[str, Any]) -> tuple[str, ...]:
+    listed = body.get("tmpfs") or ()
+    return tuple(str(entry).partition(":")[0] for entry in ([listed] if isinstance(listed, str) else listed))
 
 
 def _has_fixed_address(body: Mapping[str, Any]) -> bool:

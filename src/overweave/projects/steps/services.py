@@ -9,7 +9,13 @@ from overweave.agent.model.addresses import Question
 from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import Deployment, Started
 from overweave.agent.project.replacement import RolloutOrder, settle_updates
-from overweave.agent.project.services import remove_services, remove_volumes, start_services, stop_services
+from overweave.agent.project.services import (
+    create_services,
+    remove_services,
+    remove_volumes,
+    start_services,
+    stop_services,
+)
 from overweave.agent.readiness.waiting import Expectation, Sighting, await_services
 from overweave.agent.readiness.watching import watch_services
 from overweave.core.frozen import frozen
@@ -21,6 +27,7 @@ from overweave.projects.survey.facts import HostState, survey_host
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps.base import abbreviate_names
 from overweave.remote.steps.context import StepContext
+from overweave.remote.undo import UndoRecord, render_start_containers
 
 from .base import ProjectStep, explain_failure
 
@@ -96,6 +103,29 @@ class StartServices(ServiceStep):
                 no_deps=self.no_deps,
                 seconds=self.seconds,
             )
+
+
+@frozen
+class CreateServices(ProjectStep):
+    """Give stopped services containers on their new host. The fields are those of `StartServices`."""
+
+    digests: Mapping[str, tuple[str, str, dict[str, str]]] = field(repr=False)
+    inputs: Mapping[str, Inputs]
+    data: Sequence[str]
+    named: Sequence[str]
+
+    def __str__(self) -> str:
+        return f"create {', '.join(self.digests)}, and start nothing"
+
+    def run(self, context: StepContext) -> None:
+        services = {
+            name: Started(
+                settings=settings, content=content, follows=[], is_ready=True, variables=variables, inputs=""
+            )
+            for name, (settings, content, variables) in self.digests.items()
+        }
+        with explain_failure(RETRY_HINT):
+            self._call(context, create_services, services, self.inputs, self.data, self.named)
 
 
 def _describe_watch(seconds: float) -> str:
@@ -208,6 +238,16 @@ class StopServices(ServiceStep):
 
     def run(self, context: StepContext) -> None:
         self._call(context, stop_services, services=self.services)
+
+
+@frozen
+class StopForMove(StopServices):
+    """``ids`` are those of the containers that run."""
+
+    ids: Sequence[str] = field(repr=False)
+
+    def undo(self) -> UndoRecord | None:  # type: ignore[override]
+        return UndoRecord("engine", render_start_containers(self.ids)) if self.ids else None
 
 
 @frozen

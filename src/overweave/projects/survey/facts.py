@@ -13,6 +13,7 @@ from overweave.agent.model.placement import (
     Drain,
     Placement,
     ProjectRecord,
+    RecordFields,
     ServiceContainer,
     advise_on_damage,
     describe_damage,
@@ -92,7 +93,7 @@ class HostState:
     - ``addresses``: those on the project's networks.
     - ``has_new_facts``: ``record`` has more than the host has saved.
 
-    The last five fields have what is in the way of any of the project's services.
+    The last six fields have what is in the way of any of the project's services.
     """
 
     record: ProjectRecord = field(default_factory=make_empty_record)
@@ -117,6 +118,7 @@ class HostState:
     missing_addresses: Sequence[str] = ()
     missing_paths: Sequence[str] = ()
     missing_volumes: Sequence[str] = ()
+    empty_paths: Sequence[str] = ()
 
     @classmethod
     def decode(cls, fields: ProjectReport) -> HostState:
@@ -124,7 +126,7 @@ class HostState:
             **fields,
             "containers": tuple(ServiceContainer(*row) for row in fields["containers"]),
             "data": {key: DataState.decode(row) for key, row in fields["data"].items()},
-            "images": {name: HostImage(*row) for name, row in fields["images"].items()},
+            "images": {name: HostImage(*row[:-1], tuple(row[-1])) for name, row in fields["images"].items()},
             "port_holders": [(Ports(*ports), Holder(*holder)) for ports, holder in fields["port_holders"]],
             "name_holders": {name: Holder(*row) for name, row in fields["name_holders"].items()},
         }
@@ -137,6 +139,11 @@ class HostState:
     @property
     def is_drained(self) -> bool:
         return self.drain is not None
+
+    @property
+    def paths(self) -> RecordFields:
+        """The fields by which the host finds mounted paths. It may not have recorded them yet."""
+        return RecordFields(folder=self.record["folder"], pins=self.record["pins"])
 
     def get_data(self, key: str) -> DataState:
         return self.data.get(key, DataState())

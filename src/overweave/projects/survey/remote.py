@@ -64,6 +64,13 @@ def drop_started_program(writer: Writer) -> None:
         _end_program(starting())
 
 
+def forget_programs(session: Session) -> None:
+    """Let the next requests start new programs: a cancellation has ended all."""
+    for writer in session.hosts.values():
+        _STARTING.pop(writer, None)
+        _IDLE_PROGRAMS.pop(writer, None)
+
+
 @frozen
 class RemoteProject:
     """A project on the hosts. The ``secrets`` are removed from all that a host says of it."""
@@ -103,6 +110,31 @@ class RemoteProject:
             return opened.receive_answer()
 
 
+class CopyProgress:
+    """Shows now and then how far a copy is. With its rough ``size``, it also shows the time that is left. If
+    the host ``has_base``, an unknown part of that size needs no copying."""
+
+    def __init__(
+        self, run: Session | StepContext, host: str, what: str, size: int = 0, *, has_base: bool = False
+    ) -> None:
+        self._run, self._host, self._what, self._size, self._has_base = run, host, what, size, has_base
+        self._began = self._shown = run.clock.monotonic()
+
+    def show(self, copied: int) -> None:
+        now = self._run.clock.monotonic()
+        if not copied >> 20:
+            self._began = now  # The hosts may first compare what they have.
+        if now <= self._shown + PROGRESS_SECONDS:
+            return
+        self._shown, total = now, f" of {max(self._size, copied) >> 20}" if self._size else ""
+        line = f"{self._what}: {copied >> 20}{total} MB copied"
+        if copied < self._size and now > self._began + 1:
+            seconds = (now - self._began) * (self._size - copied) / copied
+            left = f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
+            line += f", {'at most' if self._has_base else 'about'} {left} left"
+        self._run.progress(self._host, Activity(line))
+
+
 class Request(Generic[Answer]):
     """One running request on a host. One thread may receive while others send."""
 
@@ -126,6 +158,11 @@ class Request(Generic[Answer]):
             self._idle.append(self._stream)
         else:
             _end_program(self._stream)
+
+    def abort(self) -> None:
+        """End the request's program, also while another thread waits for it."""
+        self._is_answered = False
+        _end_program(self._stream)
 
     def send(self, kind: str, payload: object = b"") -> bool:
         """Send a message. Return False if the program has ended; `receive` then says why."""
@@ -178,16 +215,13 @@ class Request(Generic[Answer]):
     def send_streams(self, streams: Iterable[Iterable[bytes]], what: str, size: int = 0) -> None:
         """Send each stream with its end mark, and show the progress. ``size`` is about what they have in
         all."""
-        sent, shown = 0, self._run.clock.monotonic()
+        sent, progress = 0, CopyProgress(self._run, self._host, what, size)
         for chunks in streams:
             for chunk in chunks:
                 if not self.send(DATA, chunk):
                     self.expect(FAILED)
                 sent += len(chunk)
-                if (now := self._run.clock.monotonic()) > shown + PROGRESS_SECONDS:
-                    shown = now
-                    total = f" of {max(size, sent) >> 20}" if size else ""
-                    self._run.progress(self._host, Activity(f"{what}: {sent >> 20}{total} MB copied"))
+                progress.show(sent)
             self.send(END)
 
     def send_files(self, files: Mapping[str, LocalFile]) -> Any:

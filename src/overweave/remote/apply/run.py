@@ -50,6 +50,8 @@ def apply(
         for stage in plan.stages:
             try:
                 run_stage(stage, context, done)
+                if stage.commits:
+                    commit(sorted(done.uncommitted & {step.host for step in stage.steps}), context, done)
             except Interrupted:
                 raise
             except OverweaveError as e:

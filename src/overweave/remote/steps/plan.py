@@ -35,6 +35,8 @@ class Stage:
     """Whether only a few steps begin at once, because they slow each other down."""
     together: bool = False
     """Whether a host's consecutive steps of one type are independent, and run concurrently."""
+    commits: bool = False
+    """Whether the guarded steps of its hosts can't be rolled back once it has succeeded."""
 
 
 @frozen

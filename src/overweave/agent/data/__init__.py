@@ -1,0 +1,1 @@
+"""Carries a project's data between hosts, and says who sees it."""

@@ -1,0 +1,213 @@
+"""The steps that copy data between two hosts, through this machine."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Mapping
+from dataclasses import field
+from functools import partial
+from typing import Any
+
+from overweave.agent.data.sync import BY_CONTENTS, BY_TIMES, WITHOUT_LINKS, fetch_changes, serve_changes
+from overweave.agent.model.placement import RecordFields
+from overweave.agent.project.data import (
+    SourceData,
+    accept_copy,
+    describe_source,
+    place_copy,
+    prepare_copy,
+    read_labels,
+    receive_archive,
+    seal_data,
+    send_archive,
+)
+from overweave.agent.project.frames import COPIED, DATA, END
+from overweave.core.errors import Interrupted, OverweaveError
+from overweave.core.frozen import frozen
+from overweave.core.parallel import run_parallel, start_in_background
+from overweave.core.protocols import Activity
+from overweave.core.wording import format_size
+from overweave.projects.steps.base import ProjectStep, explain_failure
+from overweave.projects.survey.remote import CopyProgress, Request
+from overweave.remote.steps.context import StepContext
+
+from .copies import describe_data
+from .plan import Move
+from .transfers import Transfer
+
+SHORT_PASS_SECONDS, MAX_PASSES = 3, 6
+MIN_GAIN = 0.3
+"""A pass that is not so much shorter than the one before shows that the service writes as fast as we copy."""
+
+
+@frozen
+class MoveStep(ProjectStep):
+    """A step of a move, which is listed under its target.
+
+    ``labels`` are those of a new volume, if the source's don't fit. ``paths`` has both hosts'
+    `HostState.paths`.
+    """
+
+    move: Move
+    transfer: Transfer
+    labels: Mapping[str, str] | None
+    paths: Mapping[str, RecordFields] = field(repr=False)
+
+    @property
+    def _data(self) -> str:
+        return describe_data(self.move.source_key)
+
+    @property
+    def _way(self) -> str:
+        into = f" into {describe_data(self.move.key)}" if self.move.key != self.move.source_key else ""
+        return f"from {self.move.source}{into}"
+
+    def _find_labels(self, context: StepContext) -> Mapping[str, str]:
+        if self.labels is None:
+            return self.project.call(context, self.move.source, read_labels, self.move.source_key)
+        return self.labels
+
+    def _prepare_copy(self, context: StepContext) -> bool:
+        return self._call(
+            context, prepare_copy, self.move.key, self._find_labels(context), self.paths[self.host]
+        )
+
+    def _run_pass(self, context: StepContext, method: str, size: int = 0) -> str:
+        """Let rsync update the unfinished copy, and return its complaints. ``size`` is about what it has to
+        go through, if that is known."""
+        move, transfer, project = self.move, self.transfer, self.project
+        progress = CopyProgress(context, self.host, self._data, size, has_base=method != BY_TIMES)
+        with (
+            project.open(
+                context, move.source, serve_changes, move.source_key, self.paths[move.source]
+            ) as server,
+            project.open(
+                context,
+                self.host,
+                fetch_changes,
+                move.key,
+                method,
+                transfer.size,
+                transfer.is_small,
+                transfer.negotiates,
+            ) as client,
+        ):
+            return str(_relay_requests(context, client, server, progress))
+
+
+def _relay_requests(
+    context: StepContext, one: Request[Any], other: Request[Any], progress: CopyProgress
+) -> Any:
+    """Give each request the other's data until both have answered, and return the answer of the first."""
+    errors: list[OverweaveError] = []
+
+    def forward(pair: tuple[Request[Any], Request[Any]]) -> Any:
+        sender, receiver = pair
+        try:
+            while (frame := sender.receive())[0] in (DATA, COPIED):
+                if frame[0] == DATA:
+                    receiver.send(*frame)
+                else:
+                    with contextlib.suppress(ValueError):
+                        progress.show(int(frame[1]))
+            receiver.send(END)
+            return sender.receive_answer()
+        except OverweaveError as e:
+            # The other direction would wait for ever. Its error is only a consequence.
+            errors.append(e)
+            sender.abort()
+            receiver.abort()
+
+    answers = run_parallel(((one, other), (other, one)), forward, cancel=context.cancel).values
+    if errors:
+        raise next((error for error in errors if isinstance(error, Interrupted)), errors[0])
+    return answers[one, other]
+
+
+@frozen
+class CopyAhead(MoveStep):
+    def __str__(self) -> str:
+        return f"copy {self._data} ({format_size(self.transfer.size)}) {self._way} while it is in use"
+
+    def run(self, context: StepContext) -> None:
+        with explain_failure("nothing was stopped. The same command goes on with the copy"):
+            has_base = self._prepare_copy(context)
+            # Times prove nothing of an old copy, or of one that has been through a power loss.
+            self._run_pass(context, BY_CONTENTS if has_base else BY_TIMES, self.transfer.size)
+
+
+@frozen
+class CatchUp(MoveStep):
+    """Repeat the copy for as long as that makes the rest smaller."""
+
+    def __str__(self) -> str:
+        return f"copy what has changed meanwhile in {self._data}"
+
+    def run(self, context: StepContext) -> None:
+        former = math.inf
+        with explain_failure("nothing was stopped. The same command goes on with the copy"):
+            # The run has since replaced the target's record, by which `data` finds the copy.
+            self._prepare_copy(context)
+            for _ in range(MAX_PASSES):
+                began = context.clock.monotonic()
+                self._run_pass(context, BY_TIMES)
+                seconds = context.clock.monotonic() - began
+                if seconds < SHORT_PASS_SECONDS or seconds > (1 - MIN_GAIN) * former:
+                    return
+                former = seconds
+
+
+@frozen
+class CopyData(MoveStep):
+    """Complete the copy of data that nobody writes to any more, compare all of it with its source, and put it
+    in its place."""
+
+    def __str__(self) -> str:
+        if self.transfer.carrier:
+            return f"verify {self._data}, which comes {self._way} with {self.transfer.carrier}"
+        if self.transfer.without_rsync:
+            return f"copy and verify {self._data} ({format_size(self.transfer.size)}) {self._way}"
+        return f"copy and verify the rest of {self._data} {self._way}"
+
+    def run(self, context: StepContext) -> None:
+        move = self.move
+        with explain_failure(f"the data is whole on {move.source}"):
+            if self.transfer.carrier:
+                source = self._describe_source(context)
+                self._call(context, accept_copy, move.key, source)
+            else:
+                source = self._finish_copy(context)
+            self.project.call(context, move.source, seal_data, move.source_key, source["seal"])
+
+    def _describe_source(self, context: StepContext) -> SourceData:
+        return self.project.call(context, self.move.source, describe_source, self.move.source_key)
+
+    def _finish_copy(self, context: StepContext) -> SourceData:
+        """Copy by the files' times while the source reads all its bytes. So a change that no time shows,
+        as through mmap, fails the comparison, and the next pass goes by the contents."""
+        await_source = start_in_background(partial(self._describe_source, context))
+        self._copy_rest(context)
+        source = await_source()
+        methods = [] if self.transfer.without_rsync else [BY_CONTENTS, WITHOUT_LINKS]
+        context.progress(self.host, Activity("comparing the copy with its source"))
+        while not self._call(context, place_copy, self.move.key, self.transfer.name, source, not methods):
+            context.progress(self.host, Activity("copying changes that the files' times don't show"))
+            self._copy_rest(context, methods.pop(0))
+        return source
+
+    def _copy_rest(self, context: StepContext, method: str = BY_TIMES) -> None:
+        if self.transfer.without_rsync:
+            self._copy_archive(context)
+        elif complaints := self._run_pass(context, method):
+            context.progress(self.host, f"warning: {complaints.splitlines()[0]}")
+
+    def _copy_archive(self, context: StepContext) -> None:
+        move, project, labels = self.move, self.project, self._find_labels(context)
+        with (
+            project.open(context, move.source, send_archive, move.source_key) as sender,
+            project.open(context, self.host, receive_archive, move.key, labels) as receiver,
+        ):
+            receiver.send_streams([sender.read_chunks()], self._data, self.transfer.size)
+            sender.receive_answer()
+            receiver.receive_answer()

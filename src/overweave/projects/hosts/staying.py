@@ -1,0 +1,77 @@
+"""Says which services are bound to their host, and which ones a drain therefore leaves there. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from overweave.agent.model.health import name_service
+from overweave.projects.reading.model import Bundle
+from overweave.projects.survey.facts import HostState, States, find_placement
+
+
+class Staying(NamedTuple):
+    """Who stays on a drained host: the ``named`` services, and with ``keeps_ports`` those that clients reach
+    by the host's address. Each group of ``sharing`` has the same data. Names are as in PROJECT/SERVICE."""
+
+    named: Collection[str] = ()
+    keeps_ports: bool = False
+    sharing: Sequence[Collection[str]] = ()
+
+
+def is_published(bundle: Bundle, state: HostState, name: str) -> bool:
+    """Return whether clients reach a service by the address of its host."""
+    service = bundle.services[name]
+    # A survey does not say whether such a service listens.
+    listens_on_host = service.is_in_host_network and state.runs(name)
+    return bool(service.ports or listens_on_host or any(c.ports for c in state.list_containers(name)))
+
+
+def describe_moved_ports(
+    bundle: Bundle, states: States, hosts: Mapping[str, Sequence[str]], addresses: Mapping[str, str]
+) -> Iterator[str]:
+    """Yield a warning for each service that clients reach by a host which it leaves."""
+
+    def format_address(host: str, port: str) -> str:
+        address = addresses.get(host, host)
+        return address if not port else f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+
+    placed = find_placement(states)["services"]
+    for name, new in hosts.items():
+        former = [host for host in states if host in placed.get(name, ()) or states[host].runs(name)]
+        if old := [host for host in former if host not in new and is_published(bundle, states[host], name)]:
+            fixed = [
+                str(p.first) if p.first == p.last else f"{p.first}-{p.last}"
+                for p in bundle.services[name].ports
+            ]
+            before, after = (
+                ", ".join(format_address(host, port) for host in own for port in dict.fromkeys(fixed or [""]))
+                for own in (old, new)
+            )
+            yield f"{name} no longer answers at {before}: its clients have to call {after}"
+
+
+def join_groups(groups: Iterable[Collection[str]]) -> list[set[str]]:
+    """Return the groups, with those that have a member in common made one."""
+    joined: list[set[str]] = []
+    for group in groups:
+        touching = [other for other in joined if other.intersection(group)]
+        joined = [*(other for other in joined if other not in touching), {*group}.union(*touching)]
+    return joined
+
+
+def find_staying(staying: Staying, projects: Sequence[tuple[Bundle, HostState]]) -> dict[str, str]:
+    """Return why each service stays. ``projects`` have their state on the drained host."""
+    reasons = dict.fromkeys(staying.named, "you have said so")
+    ties = list(staying.sharing)
+    for bundle, state in projects:
+        ties += (
+            [name_service(bundle.name, name) for name in group.services] for group in bundle.summary.groups
+        )
+        for name in bundle.services if staying.keeps_ports else ():
+            if state.list_containers(name) and is_published(bundle, state, name):
+                reasons.setdefault(name_service(bundle.name, name), "it publishes a port")
+    for group in join_groups(ties):
+        if leaders := sorted(group & reasons.keys()):
+            reasons = dict.fromkeys(sorted(group), f"it is tied to {leaders[0]}") | reasons
+    return reasons

@@ -1,0 +1,146 @@
+"""A drain harms nothing unasked."""
+
+import json
+
+import pytest
+from tests.kernel.project_fleet import tool
+from tests.kernel.test_project_data import Shop
+
+from overweave.core.errors import Interrupted, Refused
+
+pytestmark = pytest.mark.kernel
+PROXY = {"proxy": {"image": "proxy", "ports": ["8080:80"]}}
+MEDIA = {"media": {"external": True}}
+
+
+@pytest.fixture
+def shop(project_hosts, tmp_path):
+    return Shop(project_hosts, tmp_path / "shop")
+
+
+def start_project(shop, name, services, **sections):
+    """Run a project with all its services on host c."""
+    (folder := shop.folder.with_name(name)).mkdir(exist_ok=True)
+    (folder / "compose.yaml").write_text(json.dumps({"services": services, **sections}))
+    shop.type(f"up --project {name} " + " ".join(f"--place={service}=c" for service in services))
+
+
+def start_sharing(shop, writer, reader):
+    """Let the shop's database and another project's backup mount the same data on c."""
+    shop.c.engine.create_volume("media")
+    start_project(shop, "shop", {"db": {"image": "web", "volumes": [writer]}}, volumes=MEDIA)
+    shop.write(shop.c, "row")
+    start_project(shop, "bak", {"backup": {"image": "bak", "volumes": [reader]}}, volumes=MEDIA)
+
+
+def list_running(shop):
+    return {c.service: host.name for host in shop.hosts for c in host.engine.containers if c.is_running}
+
+
+def list_notes(outcome):
+    return [
+        *outcome.planned.change.notes,
+        *(n for project in outcome.planned.projects for n in project.notes),
+    ]
+
+
+def test_published_port_moves_with_a_warning_that_names_both_addresses(shop):
+    start_project(shop, "shop", PROXY)
+    assert list_notes(shop.type("drain c --to b", dry_run=True)) == [
+        "proxy no longer answers at c:8080: its clients have to call b:8080"
+    ]
+
+
+@pytest.mark.parametrize("option", ["--stay proxy", "--stay-published"])
+def test_service_stays_on_request_with_those_that_are_tied_to_it(shop, option):
+    certificates = {"volumes": ["certs:/certs"]}
+    services = {"proxy": PROXY["proxy"] | certificates, "acme": {"image": "web", **certificates}}
+    start_project(shop, "shop", services | {"app": {"image": "web"}}, volumes={"certs": None})
+    notes = list_notes(shop.type(f"drain c --to b {option}"))
+    assert "shop/acme stays on c, because it is tied to shop/proxy" in notes
+    assert list_running(shop) == {"proxy": "c", "acme": "c", "app": "b"}
+    shop.type("drain c --undo")
+    assert {*list_running(shop).values()} == {"c"}
+
+
+@pytest.mark.parametrize("preparation", [":", "mkdir /mnt/certs"])
+def test_target_that_lacks_a_mounted_path_is_refused(shop, preparation):
+    shop.c.do("mkdir /mnt/certs; touch /mnt/certs/key")
+    start_project(shop, "shop", {"proxy": {"image": "proxy", "volumes": ["/mnt/certs:/certs:ro"]}})
+    shop.b.do(preparation)
+    for command in ("drain c --to b", "up --place=proxy=b"):
+        with pytest.raises(Refused, match="mounts /mnt/certs, which c has and this host lacks"):
+            shop.type(command)
+    shop.b.do("mkdir -p /mnt/certs; touch /mnt/certs/key")
+    shop.type("drain c --to b")
+    assert list_running(shop) == {"proxy": "b"}
+
+
+def test_stopped_service_stays_stopped_there_and_back_and_keeps_its_data(shop):
+    shop.find(shop.start().c).is_running = False
+    for command, host in (("drain c --to b", shop.b), ("drain c --undo", shop.c)):
+        shop.type(f"{command} --move-data")
+        assert ("db" in list_running(shop), shop.find(host).starts) == (False, 0)
+    shop.up()
+    assert shop.list_databases() == {"c": ["row"]}
+
+
+def test_stopped_service_stays_stopped_when_an_interrupted_drain_is_finished(shop):
+    shop.find(shop.start().c).is_running = False
+
+    def cut_before_creation(data):
+        if b"create_services" in data:
+            raise Interrupted("interrupted")
+        return data
+
+    shop.b.on_send = cut_before_creation
+    with pytest.raises(Interrupted):
+        shop.type("drain c --to b --move-data")
+    shop.b.on_send = lambda data: data
+    shop.type("drain c --to b --move-data")
+    assert shop.find(shop.b).starts == 0
+
+
+SHARED = [
+    ("/mnt/media:/media", "/mnt/media:/media:ro"),
+    ("/mnt/media:/media", "/mnt/media:/media"),
+    ("media:/media", "media:/media:ro"),
+    ("media:/media", "media:/media"),
+]
+
+
+@pytest.mark.parametrize(("writer", "reader"), SHARED)
+def test_projects_that_share_data_move_together_and_back(shop, writer, reader):
+    start_sharing(shop, writer, reader)
+    for command, name in (("drain c", "a"), ("drain c --undo", "c")):
+        steps = shop.type(f"{command} --move-data").plan.steps
+        assert sum(str(step).startswith("copy and verify") for step in steps) == 1
+        host = getattr(shop, name)
+        assert list_running(shop) == {"db": name, "backup": name}
+        assert [*host.read_files(shop.find(host, "backup").mounts[0]["Source"]).values()] == ["text"]
+        rows = [row for project in ("shop", "bak") for row in tool.list_data_rows(shop.hosts, project)]
+        assert {row.host for row in rows if row.state == "in use"} == {name}
+
+
+@pytest.mark.parametrize(("writer", "reader"), SHARED[::2])
+@pytest.mark.parametrize("is_down", [False, True])
+def test_data_does_not_leave_a_reader_of_another_project(shop, writer, reader, is_down):
+    start_sharing(shop, writer, reader)
+    if is_down:
+        tool.run_steps(shop.hosts, tool.list_down_steps(shop.hosts, spared=["shop"]))
+    with pytest.raises(Refused, match="bak/backup mounts it, too"):
+        shop.type("drain c --move-data" if is_down else "up --place=db=b --move-data")
+
+
+def test_service_stays_with_the_one_of_another_project_whose_data_it_shares(shop):
+    start_sharing(shop, *SHARED[0])
+    shop.type("drain c --stay backup")
+    assert list_running(shop) == {"db": "c", "backup": "c"}
+
+
+def test_project_that_is_down_is_named_and_does_not_start_on_the_drained_host(shop):
+    tool.run_steps(shop.start().hosts, tool.list_down_steps(shop.hosts))
+    assert "shop is down, and keeps its place" in list_notes(shop.type("drain c"))[0]
+    assert "`--place db=a` takes another host" in shop.refuse()
+    shop.up("--place=db=a --move-data")
+    assert shop.list_databases() == {"a": ["row"]}
