@@ -175,5 +175,5 @@ def _measure_move(project: Project, turn: int) -> tuple[float, float, float, flo
     must(target, "rm", "-r", "/var/lib/docker/copy")
     moved = project.run("up", "--move-data", f"--place=db={target.name}")
     must(source, "docker", "volume", "rm", "bench_data")
-    began, ended = map(float, re.findall(r"([\d.]+) s .* (?:copy and verify|remove db)", moved.err))
+    began, *_, ended = map(float, re.findall(r"([\d.]+) s .* (?:while it is in use|remove db)", moved.err))
     return tar, ended - began, moved.seconds, moved.megabytes
