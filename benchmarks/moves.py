@@ -32,10 +32,10 @@ ROWS_PER_MEGABYTE = 3200
 NOISE = " || ".join(f"md5((n * {factor} + {{salt}})::text)" for factor in (1, -1, 7, -7, 13))
 """With it, a row compresses to about a third."""
 TABLE = (
-    f"create table ballast as select n, {NOISE.format(salt=0)} as noise, repeat('text ', 20) as words "
+    "create table ballast as select n, {noise} as noise, repeat('text ', 20) as words "
     "from generate_series(1, {rows}) n"
 )
-CHANGE = f"update ballast set noise = {NOISE.format(salt=0.5)} where n % 10000 < 100"
+CHANGE = "update ballast set noise = {noise} where n % 10000 < 100"
 """1 % of the rows, in runs all over the table."""
 FILE_COUNTS = (10_000, 100_000)
 
@@ -103,11 +103,12 @@ def _read_rows(edge: LabHost) -> list[int]:
 
 def _measure_moves(project: Project, megabytes: int, name: str) -> Figures:
     edge, one, other = project.bed.workload.hosts
-    for statement in (TABLE.format(rows=megabytes * ROWS_PER_MEGABYTE), "vacuum freeze", "checkpoint"):
+    table = TABLE.format(noise=NOISE.format(salt=0), rows=megabytes * ROWS_PER_MEGABYTE)
+    for statement in (table, "vacuum freeze", "checkpoint"):
         _ask_database(one, statement)
     size = int(must(one, "du", "-sB1", VOLUME).split()[0])
     local_gap, _, memory = _move_database(project, other)
-    _ask_database(other, CHANGE)
+    _ask_database(other, CHANGE.format(noise=NOISE.format(salt=0.5)))
     back_gap, sent, _ = _move_database(project, one)
     must(other, "docker", "volume", "rm", "ledger_data")
     with _slow_down_link(project.bed.workload.hosts):

@@ -44,10 +44,13 @@ def list_notes(outcome):
     ]
 
 
-def test_published_port_moves_with_a_warning_that_names_both_addresses(shop):
-    start_project(shop, "shop", PROXY)
+@pytest.mark.parametrize(
+    ("port", "address"), [("8080:80", "{}:8080"), ("127.0.0.1:8080:80", "127.0.0.1:8080 on {}")]
+)
+def test_published_port_moves_with_a_warning_that_names_both_addresses(shop, port, address):
+    start_project(shop, "shop", {"proxy": {"image": "proxy", "ports": [port]}})
     assert list_notes(shop.type("drain c --to b", dry_run=True)) == [
-        "proxy no longer answers at c:8080: its clients have to call b:8080"
+        f"proxy no longer answers at {address.format('c')}: its clients have to call {address.format('b')}"
     ]
 
 

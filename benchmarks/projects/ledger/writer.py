@@ -3,7 +3,7 @@
 import contextlib
 import time
 
-import psycopg2
+import psycopg2  # type: ignore[import-untyped]  # Only the image has it.
 
 SETTINGS = {"host": "db", "user": "postgres", "connect_timeout": 2, "tcp_user_timeout": 2000}
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 from overweave.agent.linux.mounts import Mount, find_mount
@@ -144,9 +143,10 @@ class MountIndex:
         self._mounts = [(entry, mount) for entry in entries for mount in entry["Mounts"] or ()]
         self._numbers: dict[str, list[int]] = {}
         for number, (_, mount) in enumerate(self._mounts):
-            source = PurePosixPath(os.path.realpath(mount["Source"] or "/"))
-            for name in filter(None, (mount.get("Name"), source, *list(source.parents)[:-1])):
-                self._numbers.setdefault(str(name), []).append(number)
+            parts = os.path.realpath(mount["Source"] or "/").split("/")
+            paths = ("/".join(parts[:length]) for length in range(2, len(parts) + 1))
+            for name in filter(None, (mount.get("Name"), *paths)):
+                self._numbers.setdefault(name, []).append(number)
 
     def list_users(self, place: Place) -> list[tuple[Any, Any]]:
         """Return each container, running or not, with its mount of the data or of a part of it."""

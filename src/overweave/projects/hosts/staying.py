@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from overweave.agent.model.health import name_service
+from overweave.agent.model.needs import ANY_ADDRESS, Ports
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.facts import HostState, States, find_placement
 
@@ -31,24 +32,29 @@ def describe_moved_ports(
     bundle: Bundle, states: States, hosts: Mapping[str, Sequence[str]], addresses: Mapping[str, str]
 ) -> Iterator[str]:
     """Yield a warning for each service that clients reach by a host which it leaves."""
-
-    def format_address(host: str, port: str) -> str:
-        address = addresses.get(host, host)
-        return address if not port else f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
-
     placed = find_placement(states)["services"]
     for name, new in hosts.items():
         former = [host for host in states if host in placed.get(name, ()) or states[host].runs(name)]
         if old := [host for host in former if host not in new and is_published(bundle, states[host], name)]:
-            fixed = [
-                str(p.first) if p.first == p.last else f"{p.first}-{p.last}"
-                for p in bundle.services[name].ports
-            ]
+            ports = bundle.services[name].ports
             before, after = (
-                ", ".join(format_address(host, port) for host in own for port in dict.fromkeys(fixed or [""]))
-                for own in (old, new)
+                _format_addresses([addresses.get(h, h) for h in own], ports) for own in (old, new)
             )
             yield f"{name} no longer answers at {before}: its clients have to call {after}"
+
+
+def _format_addresses(hosts: Sequence[str], published: Sequence[Ports]) -> str:
+    """Return where clients find some ports of some hosts; only the hosts if no port is fixed."""
+
+    def format_address(host: str, ports: Ports) -> str:
+        address = host if ports.address in ANY_ADDRESS else ports.address
+        numbers = f"{ports.first}-{ports.last}" if ports.last > ports.first else ports.first
+        text = f"[{address}]:{numbers}" if ":" in address else f"{address}:{numbers}"
+        return text if address == host else f"{text} on {host}"
+
+    return ", ".join(
+        dict.fromkeys(format_address(host, ports) for host in hosts for ports in published) or hosts
+    )
 
 
 def join_groups(groups: Iterable[Collection[str]]) -> list[set[str]]:
