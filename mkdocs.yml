@@ -27,6 +27,7 @@ nav:
       - images.md
   - Release and go back: releases.md
   - Addresses belong to services: addresses.md
+  - In production: production.md
   - Data: data.md
   - Hosts:
       - hosts.md
