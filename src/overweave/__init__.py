@@ -1,4 +1,4 @@
-"""Multi-host container networks for plain Docker hosts, proven pair by pair."""
+"""Container networks and Compose projects across plain Docker hosts."""
 
 from .core import former_paths
 

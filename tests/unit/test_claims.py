@@ -48,6 +48,7 @@ CLAIMS = {
     "--open-firewall` to `up`": (
         "open_firewall firewall_opens_only_for_fleet_hosts_and_destroy_restores_rules[docker28]"
     ),
+    "without downtime if it has a health check": STOCK_NGINX,
     "starts a healthy new container before it stops the old one": STOCK_NGINX,
     "[a crash loop, a sick service,": "up project_starts_in_order_and_updates_only_what_changed[26-swarm]",
     "[undoes a release]": STOCK_NGINX,
@@ -58,6 +59,7 @@ CLAIMS = {
     ),
     "starts no service without": EMERGENCIES,
     "shows where the data is": EMERGENCIES,
+    "[empties a host]": EMERGENCIES,
     "A failed deployment of a network rolls back": (
         "take_back failure_in_last_step_rolls_back_and_restores_user_containers[docker28]"
     ),
@@ -72,6 +74,9 @@ CLAIMS = {
     "no engine restarts": "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]",
     "engines restart once": "deploy consul_overlay_deploys_idempotently_and_redeploys_after_destroy",
     "[the whole Consul deployment]": (
+        "deploy consul_overlay_deploys_idempotently_and_redeploys_after_destroy"
+    ),
+    "adds `--cluster-store` to `docker.service`": (
         "deploy consul_overlay_deploys_idempotently_and_redeploys_after_destroy"
     ),
     "Compose and": "engines overlay_across_four_engine_versions_supports_kamal_and_compose",

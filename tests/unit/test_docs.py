@@ -26,7 +26,7 @@ def test_architecture_page_lists_every_package_folder():
     assert named == {path.name for path in package.iterdir() if path.is_dir() and path.name != "__pycache__"}
 
 
-@pytest.mark.parametrize("page", ["README.md", "CHANGELOG.md", "vagrant/README.md"])
+@pytest.mark.parametrize("page", ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "vagrant/README.md"])
 def test_links_in_pages_outside_docs_resolve(page):
     """Links inside docs/ are checked when the site is built."""
     page_path = ROOT / page
