@@ -57,12 +57,17 @@ print(json.dumps(seen | {"last": next(events)["Action"]}))
 """
 
 
+def read_page_files():
+    """Return the page's two Compose files, and its inventory."""
+    edge, shop, inventory = re.findall(r"^```yaml\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+    # Traefik would ask the internet for its latest version.
+    return edge.replace("[--providers", "[--global.checkNewVersion=false, --providers"), shop, inventory
+
+
 @contextmanager
 def run_page(folder, major=3, **settings):
     """Yield hosts on which the page's commands have run."""
-    edge, shop, inventory = re.findall(r"^```yaml\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
-    # Traefik would ask the internet for its latest version.
-    edge = edge.replace("[--providers", "[--global.checkNewVersion=false, --providers")
+    edge, shop, inventory = read_page_files()
     with create_swarm_bed(CURRENT, folder) as bed:
         for name, text in {"edge": edge, "shop": shop, "blog": shop.replace("shop", "blog")}.items():
             Project(bed, name).write({"compose.yaml": text})

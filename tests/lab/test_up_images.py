@@ -164,7 +164,7 @@ def test_what_would_fail_is_refused_before_the_first_change(hosts):
             ("secrets: [s]", "secrets: {s: {file: /etc/absent}}", "needs /etc/absent, which the host lacks"),
             ("volumes: ['v:/v']", "volumes: {v: {external: true}}", "needs the external volume v"),
             (
-                "networks: [edge]",
+                "networks: {edge: {ipv4_address: 192.0.2.7}}",
                 "networks: {edge: {external: true}}",
                 "external network edge of admin is missing",
             ),

@@ -65,6 +65,7 @@ class ComposeProject:
     - ``shell_variables``: the names of the variables that its networks take from the user's shell.
     - ``network_names``: Docker's name for each key of its `networks:`.
     - ``has_builds``: some service has `build:`.
+    - ``creatable``: the external networks that a run creates if no host has a network of their name.
     """
 
     name: str
@@ -75,6 +76,7 @@ class ComposeProject:
     shell_variables: tuple[str, ...] = ()
     network_names: Mapping[str, str] = field(default_factory=dict, compare=False)
     has_builds: bool = field(default=False, compare=False)
+    creatable: tuple[str, ...] = field(default=(), compare=False)
 
     @property
     def routed_feature(self) -> str:

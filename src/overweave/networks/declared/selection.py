@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from shlex import quote
 
@@ -91,10 +91,11 @@ def add_selected_networks(
                 )
     spanning = {n.name: n for host in facts.hosts.values() for n in host.networks if n.spans_hosts}
     needed = {*selection.external, *(name for project in selection.projects for name in project.external)}
+    absent = find_absent_external_networks(facts, selection.projects)
     for name in sorted(needed - {fleet.network.name, *wanted, *selection.removed}):
         if (entry := listed.get(name)) and entry.is_fleet_wide:
             wanted[name] = _keep_network(spanning[name], fleet.names, entry) if name in spanning else entry
-        elif name in selection.external:
+        elif name in selection.external or name in absent:
             wanted[name] = describe_external_network(facts, name)
         elif name not in spanning and not entry:
             notes += _advise_on_external_network(facts, name)
@@ -103,6 +104,14 @@ def add_selected_networks(
         for name, network in wanted.items()
     )
     return facts.with_fleet(replace(fleet, networks=tuple(networks))), notes
+
+
+def find_absent_external_networks(facts: FleetFacts, projects: Iterable[ComposeProject]) -> set[str]:
+    """Return the projects' external networks that are to be created, since neither a host nor the inventory
+    has one of their name."""
+    known = {network.name for host in facts.hosts.values() for network in host.networks}
+    known.update(network.name for network in facts.fleet.networks or ())
+    return {name for project in projects for name in project.creatable} - known
 
 
 def _advise_on_external_network(facts: FleetFacts, name: str) -> list[str]:

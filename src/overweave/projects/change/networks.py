@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from shlex import quote
 from typing import NamedTuple
 
 from overweave.core.compose import ComposeProject
+from overweave.core.declared_networks import PREDEFINED_NETWORKS
 from overweave.core.errors import ConnectionProblem, FleetError, Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.wording import join_first_items
 from overweave.hosts.deployment import are_networks_settled, deploy_all_networks, preview_further_networks
 from overweave.hosts.membership import plan_remove_dead_host, remove_dead_host
 from overweave.hosts.projects import list_abandoned_hosts
+from overweave.inventory.values import NAME_PATTERN
+from overweave.networks.declared.selection import NetworkSelection, find_absent_external_networks
 from overweave.overlay import deploy
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.gather import gather_after_election
@@ -30,6 +35,7 @@ from overweave.projects.planning.obstacles import (
     find_name_clashes,
 )
 from overweave.projects.planning.proxies import check_planned_proxies
+from overweave.projects.reading.model import Bundle
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, make_plan
 from overweave.remote.steps.endpoints import ReattachContainer
@@ -119,7 +125,23 @@ def _warn_of_small_networks(session: Session, planned: ChangePlan, plan: Plan, w
 
 
 def _list_summaries(planned: ChangePlan) -> tuple[ComposeProject, ...]:
-    return tuple(project.bundle.summary for project in planned.projects)
+    return tuple(
+        replace(project.bundle.summary, creatable=_list_creatable(project.bundle))
+        for project in planned.projects
+    )
+
+
+def _list_creatable(bundle: Bundle) -> tuple[str, ...]:
+    """Return the external networks for which their name is enough. A fixed address needs a subnet that only
+    the user knows, and often means a macvlan."""
+    fixed = {
+        name for service in bundle.services.values() if service.has_fixed_address for name in service.networks
+    }
+    return tuple(
+        name
+        for name in bundle.summary.external
+        if re.fullmatch(NAME_PATTERN, name) and name not in {*fixed, *PREDEFINED_NETWORKS}
+    )
 
 
 def _plan_shutting_out(session: Session, planned: ChangePlan) -> Plan:
@@ -134,6 +156,7 @@ def _list_lacking(planned: ChangePlan, facts: FleetFacts) -> tuple[ComposeProjec
         summary
         for summary in _list_summaries(planned)
         if not all(any(host.network(n.name) for host in facts.hosts.values()) for n in summary.networks)
+        or find_absent_external_networks(facts, [summary])
     )
 
 
@@ -154,7 +177,6 @@ def _complete_networks(session: Session, planned: ChangePlan, confirm: Callable[
         return NetworkWork(plan)
     # Imported late: a release seldom lacks a network.
     from overweave.networks.declared.run import apply_networks
-    from overweave.networks.declared.selection import NetworkSelection
 
     selection = NetworkSelection(lacking, listed=False)
     outcome = apply_networks(session, replaces=False, before=lambda _: None, selection=selection)
@@ -187,6 +209,7 @@ def _require_fitting_fleet(planned: ChangePlan, facts: FleetFacts) -> None:
         facts.fleet.network.name,
         *(network.name for network in facts.fleet.networks or () if network.is_fleet_wide),
         *(network.name for summary in _list_summaries(planned) for network in summary.networks),
+        *find_absent_external_networks(facts, _list_summaries(planned)),
     }
     raise_refusals(
         [e for p in projects for e in find_missing_networks(p.bundle, p.hosts, facts, created)]

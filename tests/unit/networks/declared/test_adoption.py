@@ -58,6 +58,16 @@ def test_deployment_prints_the_command_for_a_missing_external_network(driver, op
     assert commands == [f"overweave apply-networks --external proxy{option}" for option in options]
 
 
+@pytest.mark.parametrize(("driver", "created"), [("", ["proxy"]), ("bridge", []), ("macvlan", [])])
+def test_up_creates_an_external_network_only_if_no_host_has_its_name(driver, created):
+    world = make_swarm()
+    if driver:
+        world.make("host2", "proxy", driver)
+    project = ComposeProject("shop", (), ("proxy",), (), (), creatable=("proxy",))
+    for _ in range(2):
+        assert apply(world, projects=(project,), listed=False) == created
+
+
 def test_external_network_is_no_more_open_than_its_bridge():
     world, binding = make_swarm(), {"com.docker.network.bridge.host_binding_ipv4": "127.0.0.1"}
     world.make("host2", "proxy", Internal=True, Options=binding | {"com.docker.network.bridge.name": "br0"})
