@@ -12,6 +12,10 @@ from overweave.lab.program_image import create_program_image
 
 pytestmark = pytest.mark.lab
 
+SERVER = """image: IMAGE
+    command: sh -c 'echo shop > /etc/index.html; exec httpd -f -h /etc'
+    stop_signal: KILL"""
+
 
 def test_first_start_behind_traefik_takes_one_up_for_each_project(tmp_path):
     edge_file, shop_file, _ = read_page_files()
@@ -19,8 +23,7 @@ def test_first_start_behind_traefik_takes_one_up_for_each_project(tmp_path):
         create_program_image(bed.hosts[0], ensure_traefik(3), bed.image, "traefik:v3")
         edge, shop = Project(bed, "edge"), Project(bed, "shop")
         edge.write({"compose.yaml": edge_file})
-        server = "image: IMAGE\n    command: sh -c 'echo shop > /etc/index.html; exec httpd -f -h /etc'\n    stop_signal: KILL"
-        shop.write({"compose.yaml": shop_file.replace("image: traefik/whoami", server)})
+        shop.write({"compose.yaml": shop_file.replace("image: traefik/whoami", SERVER)})
 
         edge.type("up", *edge.hosts, "--fleet-socket", "proxy", "--dry-run").ok()
         assert "proxy" not in bed.do("host1", "docker network ls")
