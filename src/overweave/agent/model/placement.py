@@ -85,6 +85,7 @@ class Placement(TypedDict):
     - ``stateful``: the services that can write to a volume or a folder.
     - ``fleet_socket``: those that have it in place of Docker's socket.
     - ``separate_data``: those that the inventory lists so.
+    - ``builders``: the hosts that the user has chosen for builds.
     - ``data``: by the keys of `ProjectRecord.data`.
     - ``views``: by service and target, the key of what its files mount, and the path within that.
     - ``behind``: the hosts of each service that a run has skipped.
@@ -98,6 +99,7 @@ class Placement(TypedDict):
     stateful: list[str]
     fleet_socket: list[str]
     separate_data: list[str]
+    builders: list[str]
     is_down: bool
     data: dict[str, DataPlace]
     views: dict[str, dict[str, list[str]]]
@@ -226,6 +228,7 @@ def make_empty_record() -> ProjectRecord:
         stateful=[],
         fleet_socket=[],
         separate_data=[],
+        builders=[],
         is_down=False,
         data={},
         views={},

@@ -54,6 +54,8 @@ UP_REQUEST = UpRequest()
         "pull": "pull all images again, unless their `pull_policy` forbids it, and build on the newest bases",
         "build": "also build the images whose `pull_policy` prefers the registry",
         "no-build": "build nothing: take the images that the hosts or the registry have",
+        "build-on": "the host that builds from now on, one for each architecture; `any` returns to the "
+        "default, a host of the project without data",
         "save-inventory": f"write the hosts and projects to {DEFAULT_INVENTORY}, without asking",
         "yes": "don't ask before containers restart or stop",
     },

@@ -47,6 +47,7 @@ class UpRequest(NamedTuple):
     pull: bool = False
     build: bool = False
     no_build: bool = False
+    build_on: Sequence[str] = ()
     keep_releases: int = 0
 
 
@@ -82,6 +83,7 @@ def for_up(
         networks=Networks.DEPLOY,
         replaces_network=replaces_network,
         pull=request.pull,
+        builders=_read_builders(request.build_on, fleet),
         kept_releases=request.keep_releases,
     )
     typed = read_typed_places(change, fleet)
@@ -93,6 +95,14 @@ def for_up(
         if {*project.places.get(name, hosts)} != {*hosts}
     ]
     return replace(change, notes=notes)
+
+
+def _read_builders(words: Sequence[str], fleet: Fleet) -> list[str] | None:
+    """Return the hosts of --build-on; None without that option. Raises `UsageError`."""
+    names = split_comma_list(*words)
+    if names == ["any"] and "any" not in fleet.names:
+        return []
+    return [find_host_name("--build-on", name, fleet) for name in names] or None
 
 
 def _read_checkouts(fleet: Fleet, sources: Sequence[ComposeSource], request: UpRequest) -> list[Checkout]:

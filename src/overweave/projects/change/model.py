@@ -115,7 +115,7 @@ class Change:
     - ``staying``: the services that a drain is to leave where they are. Once the projects are read, ``stays``
       has the reason for each of them, and for those that are tied to them.
     - ``undoes_failure``: whether a failure is followed by the way back.
-    - ``pull``, ``kept_releases``, ``moves_tags_back``: see `Intent`.
+    - ``pull``, ``builders``, ``kept_releases``, ``moves_tags_back``: see `Intent`.
     """
 
     cause: Cause
@@ -134,6 +134,7 @@ class Change:
     stays: Mapping[str, str] = field(default_factory=dict)
     undoes_failure: bool = True
     pull: bool = False
+    builders: Sequence[str] | None = None
     kept_releases: int = 0
     moves_tags_back: bool = False
 

@@ -143,6 +143,7 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> tuple
         away=away,
         restore=change.restore,
         pull=change.pull,
+        builders=change.builders,
         moves_tags_back=change.moves_tags_back,
         remove_orphans=change.instructions.remove_orphans,
         kept_releases=change.kept_releases,
@@ -285,10 +286,11 @@ def _plan_packages(
 ) -> list[Step]:
     """Return the steps that install Compose and buildx where they are needed. Raises `Refused` unless the run
     ``installs``."""
-    used = {host: compose[host] for project in projects for hosts in project.hosts.values() for host in hosts}
     builds = group_by_key(
         (h, b) for project in projects for h, own in project.images.builds.items() for b in own
     )
+    placed = (host for project in projects for hosts in project.hosts.values() for host in hosts)
+    used = {host: compose[host] for host in (*placed, *builds)}
     findings = check_compose(used, Severity.ERROR, installs=installs)
     findings += check_builders(compose, builds, Severity.ERROR, installs=installs)
     raise_refusals(findings_to_refusals(findings))

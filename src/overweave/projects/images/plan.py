@@ -19,6 +19,7 @@ from overweave.projects.reading.model import Build, Bundle, PullPolicy
 from overweave.projects.survey.facts import States
 from overweave.remote.steps import Stage, Step
 
+from .builders import choose_builders
 from .needs import Need, list_needs
 from .running import Source, find_kept_tag, find_source, find_tagged_image
 from .steps import BuildImages, CopyImage, PullServiceImage, UploadServiceImage
@@ -74,7 +75,8 @@ class ImagePlanner:
     """``moving`` has the source and the target of each service that moves with its data. ``can_build`` says
     whether a host has all that some builds need. A ``pinned`` service gets the images of that version. A tag
     goes back to one of those if we have built or copied it, or if the run ``moves_tags_back`` after a
-    failure. The ``refetched`` services take another image if no host has theirs."""
+    failure. The ``refetched`` services take another image if no host has theirs. The user has named the
+    ``builders``."""
 
     bundle: Bundle
     states: States
@@ -87,6 +89,7 @@ class ImagePlanner:
     pinned: Mapping[str, Version] = field(default_factory=dict)
     moves_tags_back: bool = False
     refetched: Collection[str] = ()
+    builders: Sequence[str] = ()
 
     def plan_images(self) -> ImagePlan:
         """Raises `Refused`, and `ComposeError` for a build whose files are missing."""
@@ -96,7 +99,10 @@ class ImagePlanner:
         self._renewed: dict[Key, int] = {}
         """The round in which an image is pulled or built."""
         needs = list(list_needs(self.bundle, self.states, self.places))
-        self._builders = self._choose_builders([need for need in needs if need.image in self.bundle.builds])
+        built = [need for need in needs if need.image in self.bundle.builds]
+        self._builders = choose_builders(
+            self.bundle, self.states, self.places, built, self.builders, self.can_build
+        )
         by_image = group_by_key(((need.image, need.machine), need) for need in self._add_bases(needs))
         order = list(self.bundle.builds)
         for key in sorted(by_image, key=lambda key: order.index(key[0]) if key[0] in order else -1):
@@ -118,18 +124,6 @@ class ImagePlanner:
             name: entry
             for name, entry in state.record["kept_images"].items()
             if host not in self.places.get(name, ()) and state.get_image(entry[1]).id
-        }
-
-    def _choose_builders(self, needs: Sequence[Need]) -> dict[str, str]:
-        """Return a host for each architecture, preferably the one that has built before, and has the
-        cache."""
-        hosts = group_by_key((need.machine, host) for need in needs for host in need.hosts)
-        builds = self.bundle.builds.values()
-        return {
-            machine: max(
-                found, key=lambda h: (self.can_build(h, builds), bool(self.states[h].record["bases"]))
-            )
-            for machine, found in hosts.items()
         }
 
     def _add_bases(self, needs: list[Need]) -> list[Need]:
@@ -321,6 +315,7 @@ class ImagePlanner:
                 raise build.error
             self._begin_round(key, number).builds.setdefault(builder, {})[build.service] = build
             self._note_changes(image, [builder])
+            self._plan_bases(build, builder, hosts)
         source = builder if is_built or builder in current else current[0]
         content = self.states[source].get_image(image).content
         for host in (host for host in hosts if host != source):
@@ -336,6 +331,20 @@ class ImagePlanner:
                     False,
                     build.digest,
                 )
+
+    def _plan_bases(self, build: Build, builder: str, hosts: Sequence[str]) -> None:
+        """Give the builder the bases that it lacks, and on which one of the image's ``hosts`` would build. No
+        registry may have them."""
+        if self.pull and not build.has_own_base:
+            return
+        for base in build.bases:
+            if base in self.bundle.builds or "@" in base or self.states[builder].get_image(base).id:
+                continue
+            if source := next((host for host in hosts if self.states[host].get_image(base).id), ""):
+                may_pull = base in self.states[source].record["pulled"]
+                why = f"{build.images[0]} is built on it"
+                step = CopyImage(builder, why, self.bundle.remote, source, base, base, may_pull)
+                self._rounds.setdefault(-1, _Round()).copies.setdefault((builder, base), step)
 
     def _has_new_base(self, builder: str, build: Build) -> bool:
         state = self.states[builder]

@@ -102,6 +102,7 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
         pinned=versions,
         moves_tags_back=intent.moves_tags_back,
         refetched=intent.refetched,
+        builders=intent.list_builders(find_placement(states)),
     ).plan_images()
     return Decisions(
         bundle=bundle,

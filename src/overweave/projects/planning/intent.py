@@ -7,6 +7,7 @@ from dataclasses import field
 from pathlib import Path
 from typing import NamedTuple
 
+from overweave.agent.model.placement import Placement
 from overweave.agent.model.releases import UP
 from overweave.core.frozen import frozen
 from overweave.projects.data.choices import Choices
@@ -49,6 +50,7 @@ class Intent:
     - ``volumes``: those of the images that this run has pulled or built already.
     - ``moves_tags_back``: the images' names mean the target's images again, also if we did not build them.
     - ``refetched``: the services that take a new image if no host has that of the target.
+    - ``builders``: the hosts that build from now on; None keeps those that the hosts have recorded.
     - ``kept_releases``: 0 keeps the number that the hosts have.
     - ``watch``: the seconds that replace each service's `monitor`. With 0, no container gets a second look.
     """
@@ -66,6 +68,7 @@ class Intent:
     pull: bool = False
     moves_tags_back: bool = False
     refetched: Collection[str] = ()
+    builders: Sequence[str] | None = None
     remove_orphans: bool = False
     kept_releases: int = 0
     seconds: float = WAIT_SECONDS
@@ -74,3 +77,6 @@ class Intent:
     cause: Cause = field(default_factory=Cause)
     who: str = ""
     time: float = 0
+
+    def list_builders(self, last: Placement) -> list[str]:
+        return list(last["builders"] if self.builders is None else self.builders)

@@ -60,6 +60,7 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         stateful=sorted(stateful | (orphans.keys() & last["stateful"])),
         fleet_socket=sorted({*(bundle.fleet_socket or ()), *(orphans.keys() & last["fleet_socket"])}),
         separate_data=sorted(intent.choices.services.get(Answer.SEPARATE, ())),
+        builders=intent.list_builders(last),
         is_down=False,
         data=decided.data.places,
         views={name: view for name, view in last["views"].items() if name in orphans}
