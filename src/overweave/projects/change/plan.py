@@ -57,6 +57,7 @@ from overweave.remote.steps import Plan, Stage, Step, make_plan
 
 from .answers import read_choices, read_typed_places
 from .data_questions import find_outlook, survey_mover
+from .deployers import has_deployed_work
 from .model import Change, Checkout, Kept
 from .questions import compare_shipments, inspect_hosts, resolve_guests
 from .sources import read_checkout, read_kept
@@ -252,7 +253,10 @@ def _decide_order(session: Session, order: Order, states: States, around: Surrou
     bundle = give_fleet_socket(order.bundle, find_placement(states)["fleet_socket"])
     if bundle.fleet_socket:
         session.continue_with(require_fleet_socket(session.fleet))
-    return decide_project(bundle, states, order.intent, around)
+    intent = order.intent
+    if not intent.target:
+        intent = replace(intent, has_deployed_work=has_deployed_work(bundle.path, intent.who, states))
+    return decide_project(bundle, states, intent, around)
 
 
 def _plan_steps(session: Session, decisions: Decisions, convoy: Convoy) -> ProjectPlan:

@@ -53,6 +53,7 @@ class Intent:
     - ``builders``: the hosts that build from now on; None keeps those that the hosts have recorded.
     - ``kept_releases``: 0 keeps the number that the hosts have.
     - ``watch``: the seconds that replace each service's `monitor`. With 0, no container gets a second look.
+    - ``has_deployed_work``: the user's checkout has all that is deployed, whoever has deployed it.
     """
 
     wishes: Wishes = field(default_factory=dict)
@@ -75,6 +76,7 @@ class Intent:
     drain: float = DRAIN_SECONDS
     watch: float | None = None
     cause: Cause = field(default_factory=Cause)
+    has_deployed_work: bool = False
     who: str = ""
     time: float = 0
 

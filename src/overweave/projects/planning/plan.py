@@ -315,7 +315,8 @@ class _ProjectPlanner:
     def _list_notes(self, placement: Placement) -> Iterator[str]:
         decided = self.decided
         bundle, states = decided.bundle, decided.states
-        yield from describe_other_deployer(bundle.name, find_last_deployment(states), self._deployed)
+        if not decided.intent.has_deployed_work:
+            yield from describe_other_deployer(bundle.name, find_last_deployment(states), self._deployed)
         yield from bundle.notes
         yield from describe_differences(bundle, decided.hosts)
         yield from describe_moved_ports(bundle, states, decided.hosts, decided.around.addresses)
