@@ -101,14 +101,14 @@ def plan_records(
         }
         if own["data"] != record["data"] or (is_holder and not state.has_record):
             first.append(RecordPlacement(host, "it has data of the project", bundle.remote, own))
-        own |= {
+        whole: RecordFields = own | {
             "host": host,
             "placement": placement,
             "kept_images": kept_images[host],
             "started": started[host],
         }
-        if state.has_new_facts or any(value != dict(record)[name] for name, value in own.items()):
-            second.append(RecordPlacement(host, "`check` and later runs go by it", bundle.remote, own))
+        if state.has_new_facts or any(value != dict(record)[name] for name, value in whole.items()):
+            second.append(RecordPlacement(host, "`check` and later runs go by it", bundle.remote, whole))
     yield Stage("marks", tuple(first))
     yield Stage("placement", tuple(second))
 
