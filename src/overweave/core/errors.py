@@ -26,7 +26,8 @@ Exit code 1 is not an error: the work was done, and the proof failed.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import contextlib
+from collections.abc import Iterator, Sequence
 
 UNNAMED_SCRIPT = "a shell script"
 """What messages call a script, until `OverweaveError.name_step` says which step ran it."""
@@ -220,3 +221,16 @@ def raise_refusals(refusals: Sequence[Refused]) -> None:
         raise refusals[0]
     if refusals:
         raise FleetError(refusals)
+
+
+@contextlib.contextmanager
+def collect_refusals(refusals: list[Refused]) -> Iterator[None]:
+    """Add the block's refusals to a list, so that one run can name all of them."""
+    try:
+        yield
+    except Refused as e:
+        refusals.append(e)
+    except FleetError as e:
+        if len(own := [failure for failure in e.failures if isinstance(failure, Refused)]) < len(e.failures):
+            raise
+        refusals += own

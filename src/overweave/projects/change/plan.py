@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field, replace
 from pathlib import Path
 
 from overweave.agent.model.health import name_service
-from overweave.core.errors import FleetError, Refused, raise_refusals
+from overweave.core.errors import Refused, collect_refusals, raise_refusals
 from overweave.core.findings import Severity, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -214,13 +214,18 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
         if not any(state.containers or state.record["placement"]["serial"] for state in states.values()):
             around = replace(around, namesake=_find_namesake(session, order, states, neighbours))
             unheard_of += _list_unanswered(order.bundle, order.intent.choices)
-        with _collect_refusals(refusals):
+        with collect_refusals(refusals):
             decided.append(_decide_order(session, order, states, around))
     raise_refusals(refusals)
     convoys = plan_convoys([survey_mover(session, decisions) for decisions in decided])
-    projects = [_plan_steps(session, decisions, convoys[decisions.bundle.name]) for decisions in decided]
-    raise_refusals(list(find_double_claims(c for p in projects for c in list_claims(p.bundle, p.hosts))))
-    packages = _plan_packages(compose, projects, installs=session.wanted.install_docker)
+    projects = []
+    for decisions in decided:
+        with collect_refusals(refusals):
+            projects.append(_plan_steps(session, decisions, convoys[decisions.bundle.name]))
+    refusals += find_double_claims(claim for d in decided for claim in list_claims(d.bundle, d.hosts))
+    with collect_refusals(refusals):
+        packages = _plan_packages(compose, decided, installs=session.wanted.install_docker)
+    raise_refusals(refusals)
     all_states = [state for project in projects for state in project.states.values()]
     lost = {host for project in projects for host in project.lost_hosts}
     preparation, changes = _join_plans(change, Stage("compose", tuple(packages)), projects)
@@ -234,19 +239,6 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
         unheard_of=unheard_of,
         lost_hosts=[session.wanted.host(name) for name in list_away(session) if name in lost],
     )
-
-
-@contextlib.contextmanager
-def _collect_refusals(refusals: list[Refused]) -> Iterator[None]:
-    """Add the block's refusals to a list, so that one run names those of all projects."""
-    try:
-        yield
-    except Refused as e:
-        refusals.append(e)
-    except FleetError as e:
-        if len(own := [failure for failure in e.failures if isinstance(failure, Refused)]) < len(e.failures):
-            raise
-        refusals += own
 
 
 def _decide_order(session: Session, order: Order, states: States, around: Surroundings) -> Decisions:
@@ -286,7 +278,7 @@ def _join_plans(change: Change, packages: Stage, projects: Sequence[ProjectPlan]
 
 
 def _plan_packages(
-    compose: Mapping[str, HostCompose], projects: Sequence[ProjectPlan], *, installs: bool
+    compose: Mapping[str, HostCompose], projects: Sequence[Decisions], *, installs: bool
 ) -> list[Step]:
     """Return the steps that install Compose and buildx where they are needed. Raises `Refused` unless the run
     ``installs``."""

@@ -84,15 +84,19 @@ def _has_projects(session: Session) -> bool:
 
 
 def confirm_outcomes(session: Session, project: ProjectPlan) -> Outcomes:
-    """Return what an applied plan has done to the services. One that kept its containers is unchanged, as
-    after a pull or a build that gave the same image."""
+    """Return what an applied plan has done to the services. An update that kept the containers has changed
+    nothing, as after a pull or a build that gave the same image."""
     from overweave.projects.planning.outcomes import OUTCOMES, UNCHANGED
     from overweave.projects.survey.facts import list_service_ids, survey_fleet
 
     outcomes = {outcome: [*project.outcomes.get(outcome, ())] for outcome in OUTCOMES}
-    states = survey_fleet(session)[0].get(project.name, {}) if outcomes["updated"] else {}
-    for name in [*outcomes["updated"]] if states else ():
-        if list_service_ids(states, name) == list_service_ids(project.states, name):
+    doubtful = [*outcomes["updated"], *outcomes["adopted"]]
+    states = survey_fleet(session)[0].get(project.name, {}) if doubtful else {}
+    for name in doubtful if states else ():
+        is_kept = list_service_ids(states, name) == list_service_ids(project.states, name)
+        if name in outcomes["adopted"]:
+            outcomes["updated"] += [] if is_kept else [name]
+        elif is_kept:
             outcomes["updated"].remove(name)
             outcomes[UNCHANGED].append(name)
     return {outcome: names for outcome, names in outcomes.items() if names}

@@ -16,6 +16,7 @@ from overweave.agent.model.placement import is_host_path, is_within
 from overweave.core.declared_networks import PREDEFINED_NETWORKS
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, warning
+from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.overlay.interface.lookup import backend_of
 from overweave.projects.data.plan import DataPlan
@@ -36,6 +37,28 @@ class Claim(NamedTuple):
     host: str
     service: str
     ports: Ports
+
+
+class Lack(NamedTuple):
+    """Something that is missing, in the words of its refusal. ``one_host`` stands for the host if that is
+    the only one."""
+
+    verb: str
+    thing: str
+    hint: str
+    one_host: str = "the host"
+
+    def refuse(self, pairs: Iterable[Pair]) -> Refused:
+        """Return one refusal for all services that miss it, on all their hosts."""
+        hosts, names = (list(dict.fromkeys(column)) for column in zip(*pairs, strict=True))
+        subject = (
+            f"services {abbreviate_names(names)} {self.verb}"
+            if names[1:]
+            else f"service {names[0]} {self.verb}s"
+        )
+        if hosts[1:]:
+            return Refused(f"{subject} {self.thing} {', '.join(sorted(hosts))} lack", hint=self.hint)
+        return Refused(f"{subject} {self.thing} {self.one_host} lacks", host=hosts[0], hint=self.hint)
 
 
 def describe_needs(bundle: Bundle) -> Needs:
@@ -96,6 +119,7 @@ class ObstacleFinder:
     def list_refusals(self, data: DataPlan, arriving: Collection[Pair]) -> Iterator[Refused]:
         """``arriving`` has each host and path that the run fills with data, also for another project."""
         filled = {(move.target, move.key) for move in data.moves}
+        lacks: list[tuple[Lack, Pair]] = []
         for host, name in self._starting:
             service, state = self._bundle.services[name], self._states[host]
             if not state.machine:
@@ -109,26 +133,29 @@ class ObstacleFinder:
                     host=host,
                     hint=self._advise(holder, "change the `container_name`"),
                 )
-            for path in (path for path in state.missing_paths if path in service.host_paths):
-                if (host, make_path_key(path)) not in filled:
-                    yield Refused(
-                        f"service {name} needs {to_safe_line(path)}, which the host lacks",
-                        host=host,
-                        hint="put it there: of a project's files, `up` copies only those with a "
-                        "relative path",
-                    )
-            yield from self._check_borrowed_paths(host, name, arriving)
-            for volume in service.external_volumes:
-                if volume in state.missing_volumes and (host, make_volume_key(volume)) not in filled:
-                    yield Refused(
-                        f"service {name} needs the external volume {to_safe_line(volume)}, which the "
-                        f"host lacks",
-                        host=host,
-                        hint=f"`docker volume create {quote(volume)}` there makes an empty one",
-                    )
+            lacks += ((lack, (host, name)) for lack in self._list_lacks(host, name, filled))
+            lacks += ((lack, (host, name)) for lack in self._list_empty_mounts(host, name, arriving))
+        yield from (lack.refuse(pairs) for lack, pairs in group_by_key(lacks).items())
 
-    def _check_borrowed_paths(self, host: str, name: str, arriving: Collection[Pair]) -> Iterator[Refused]:
-        """Refuse a new host on which a service would get an empty folder for a path that it has elsewhere."""
+    def _list_lacks(self, host: str, name: str, filled: Collection[Pair]) -> Iterator[Lack]:
+        """``filled`` has each host and key that gets data in this run."""
+        service, state = self._bundle.services[name], self._states[host]
+        for path in state.missing_paths:
+            if path in service.host_paths and (host, make_path_key(path)) not in filled:
+                hint = "put it there: of a project's files, `up` copies only those with a relative path"
+                yield Lack("need", f"{to_safe_line(path)}, which", hint)
+        for volume in service.external_volumes:
+            if volume in state.missing_volumes and (host, make_volume_key(volume)) not in filled:
+                hint = f"`docker volume create {quote(volume)}` there makes an empty one"
+                yield Lack("need", f"the external volume {to_safe_line(volume)}, which", hint)
+        asked = {ports.address for ports in service.ports} - _find_gateways(self._bundle).keys()
+        for address in sorted(asked.intersection(state.missing_addresses)):
+            hint = "leave the address out, or place the service on the host that has it"
+            yield Lack("need", f"the address {address} for a port, which", hint)
+
+    def _list_empty_mounts(self, host: str, name: str, arriving: Collection[Pair]) -> Iterator[Lack]:
+        """Yield the paths that a service has elsewhere, and for which a new host would give it an empty
+        folder."""
         placed = find_placement(self._states)["services"].get(name, [])
         states = self._states
         former = [at for at in states if at in placed or states[at].list_containers(name)]
@@ -138,11 +165,8 @@ class ObstacleFinder:
                 at == host and top and (is_within(path, top) or is_within(top, path)) for at, top in arriving
             )
             if having and path in states[host].empty_paths and not is_filled:
-                yield Refused(
-                    f"service {name} mounts {to_safe_line(path)}, which {having[0]} has and this host lacks",
-                    host=host,
-                    hint="put it there, or leave the service where it is",
-                )
+                hint = "put it there, or leave the service where it is"
+                yield Lack("mount", f"{to_safe_line(path)}, which {having[0]} has and", hint, "this host")
 
     def list_yielding(self) -> list[Pair]:
         """Return the services that have to stop early, because another one takes over a port of theirs."""
@@ -165,20 +189,13 @@ class ObstacleFinder:
         return not (is_own and (holder.service == name or (host, holder.service) in self._leaving))
 
     def _check_ports(self, host: str, name: str) -> Iterator[Refused]:
-        service, state = self._bundle.services[name], self._states[host]
+        service = self._bundle.services[name]
         if service.ports and service.replicas > 1:
             yield Refused(
                 f"each of the {service.replicas} replicas of {name} would publish "
                 f"{_describe_ports(service.ports[0], service.ports[0])}",
                 host=host,
                 hint="replicas count for each host: take one, and place the service on more hosts",
-            )
-        asked = {ports.address for ports in service.ports} - _find_gateways(self._bundle).keys()
-        for address in asked.intersection(state.missing_addresses):
-            yield Refused(
-                f"service {name} publishes a port on {address}, and the host has no such address",
-                host=host,
-                hint="leave the address out, or place the service on the host that has it",
             )
         yielding = self.list_yielding()
         holders = {

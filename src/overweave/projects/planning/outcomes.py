@@ -16,7 +16,7 @@ from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.projects.survey.facts import States
 
 from .shipment import Shipment
-from .starts import Starts
+from .starts import ADOPTED, Starts
 
 FILE_NOTES = {
     KEEP: "{host} keeps what was written there: yours differ in {files} of {mount}. "
@@ -31,10 +31,11 @@ FILE_STATES = {KEEP: "differs", LEFT_OVER: "left over", REPLACE: "replaced", SET
 
 
 UNCHANGED = "unchanged"
-OUTCOMES = ("built", "started", "updated", "restarted", "run", "removed", UNCHANGED)
+OUTCOMES = ("built", "started", "adopted", "updated", "restarted", "run", "removed", UNCHANGED)
 RESTART_REASONS = ("is to be recreated", "restarts with a dependency", "is not ready")
 Outcomes = Mapping[str, Sequence[str]]
-"""The names of a project's services, by what a run does to them. A built one is there twice."""
+"""The names of a project's services, by what a run does to them. A built one is there twice, and so is an
+adopted one that has got new containers."""
 
 
 def list_outcomes(
@@ -49,6 +50,8 @@ def list_outcomes(
             return "run"
         if not any(state.runs(name) for state in states.values()):
             return "started"
+        if ADOPTED in reasons[name]:
+            return "adopted"
         return "restarted" if {*reasons[name]} <= {*RESTART_REASONS} else "updated"
 
     found = group_by_key((choose_outcome(name), name) for name in bundle.services)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
 
 from overweave.agent.model.placement import Deployment, Placement
 from overweave.agent.model.shipping import CONTROL, RECORD, find_affected
-from overweave.core.errors import raise_refusals
+from overweave.core.errors import Refused, collect_refusals, raise_refusals
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -83,6 +83,7 @@ class ProjectPlan:
     - ``strategies``: that of each running service that is updated.
     - ``unfollowed``: the services that some client may lose when their addresses change.
     - ``demands``: the addresses that the services which start need.
+    - ``reasons``: why each service starts on each host.
     - ``lost_hosts``: those that a service with data has left while they were away.
     """
 
@@ -108,6 +109,7 @@ class ProjectPlan:
     unfollowed: Collection[str]
     demands: Sequence[Demand] = field(repr=False)
     started: Collection[str]
+    reasons: Starts
     changes_data: bool
     lost_hosts: Collection[str]
     outcomes: Outcomes
@@ -141,10 +143,8 @@ class _ProjectPlanner:
     def plan_project(self) -> ProjectPlan:
         decided, starts = self.decided, self._starts
         bundle, states, data = decided.bundle, decided.states, decided.data
-        decided.images.require_images(
-            {name for name, _ in starts} | {n for _, n in self._starter.list_created()}
-        )
         early, late = self._plan_removals()
+        stops = self._clear_obstacles(early)
         placement = self._make_placement()
         begin, end = plan_release_stages(
             decided,
@@ -168,7 +168,7 @@ class _ProjectPlanner:
             preparation=make_plan(checks, self._moves.plan_first_copies(), begin, *decided.images.stages),
             records=make_plan(*self._plan_records(placement)),
             data_stages=self._moves.plan_stages(decided.stopping, self._exclude_services),
-            rollout=make_plan(*self._plan_rollout(placement, early, late), end),
+            rollout=make_plan(*self._plan_rollout(placement, [*early, *stops], late), end),
             is_joint=self.convoy.is_joint,
             guesses=self._list_guesses(),
             notes=[
@@ -191,6 +191,7 @@ class _ProjectPlanner:
             unfollowed={name for name in updated if doubted.intersection(bundle.services[name].networks)},
             demands=demands,
             started={name for name, _ in starts},
+            reasons=starts,
             changes_data=bool(data.renewals or {name for _, name in data.replaced} - data.moving.keys()),
             lost_hosts=list_lost_hosts(placement),
             outcomes=list_outcomes(
@@ -297,11 +298,11 @@ class _ProjectPlanner:
         yield from self._addresses.plan_first_stage()
 
     def _plan_rollout(
-        self, placement: Placement, early: Sequence[RemoveServices], late: Sequence[RemoveServices]
+        self, placement: Placement, early: Sequence[Step], late: Sequence[RemoveServices]
     ) -> Iterator[Stage]:
         decided, shipments, starting = self.decided, self.packer.shipments, self._starting_hosts
         bundle, states, data = decided.bundle, decided.states, decided.data
-        yield Stage("removal", (*self._settle_updates(), *early, *self._clear_obstacles(early)))
+        yield Stage("removal", (*self._settle_updates(), *early))
         yield Stage("files", tuple(self._copy_control_files(h, shipments[h]) for h in self._rewritten))
         yield Stage("restore", tuple(self._restore_backup()))
         yield from self._starter.plan_stages(self._starts, self._copy_mounted_files)
@@ -368,14 +369,18 @@ class _ProjectPlanner:
         leaving = decided.removed | {(step.host, name) for step in removals for name in step.services}
         starting = [*((host, name) for name, host in self._starts), *self._starter.list_created()]
         finder = ObstacleFinder(decided.bundle, decided.states, starting, leaving, decided.around.neighbours)
-        raise_refusals(list(finder.list_refusals(decided.data, self.convoy.arriving)))
+        refusals: list[Refused] = []
+        with collect_refusals(refusals):
+            decided.images.require_images({name for _, name in starting})
+        raise_refusals([*refusals, *finder.list_refusals(decided.data, self.convoy.arriving)])
         return [
             StopServices(host, why, decided.bundle.remote, names, decided.states[host].list_running(names))
             for host, names in group_by_key(finder.list_yielding()).items()
         ]
 
     def _exclude_services(self, host: str, names: Collection[str]) -> CopyFiles:
-        return self._copy_control_files(host, self.packer.pack_host(host, without=names))
+        step = self._copy_control_files(host, self.packer.pack_host(host, without=names))
+        return replace(step, what=f"{step.what}, without {abbreviate_names(names)}")
 
     def _copy_control_files(self, host: str, shipment: Shipment) -> CopyFiles:
         return CopyFiles(

@@ -34,7 +34,7 @@ from .intent import Intent
 from .records import complete_started
 from .strategy import Strategy, choose_strategy, find_obstacle
 
-ADOPTED = "is adopted"
+ADOPTED, NEW_HERE = "is adopted", "is new here"
 Starts = Mapping[tuple[str, str], str]
 """The reason for each service and host on which Compose has to run."""
 
@@ -153,7 +153,7 @@ class StartPlanner:
         service, state = self.bundle.services[name], self.states[host]
         containers, image = state.list_containers(name), self.images.get_image(self.bundle, host, name)
         if not (last := self.started[host].get(name)):
-            return ADOPTED if containers else "is new here"
+            return ADOPTED if containers else NEW_HERE
         # A return leaves a service alone that the operator has stopped.
         must_run = not self.intent.target or name in find_history(self.states)["unfinished"]
         is_short = name not in self._jobs and sum(c.is_ready for c in containers) < service.replicas
