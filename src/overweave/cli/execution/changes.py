@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from rich.console import Group
 from rich.text import Text
 
-from overweave.cli.report import data, findings_text, plan_text, text
+from overweave.cli.report import data, findings_text, text
 from overweave.cli.report.projects import (
     placements_to_json,
     render_outcomes,
@@ -122,13 +122,14 @@ class _Dialogue:
             confirm(f"These may restart or stop: {names}.", yes=run.options.yes, prompt=question)
 
     def _show_news(self, planned: ChangePlan, new: Plan) -> None:
+        from overweave.cli.report.change_plan import render_applied_change
         from overweave.projects.change.networks import list_warnings
 
         run, places = self._run, [(project.places, project.notes) for project in planned.projects]
         is_disturbing = any(step.restarts or step.destructive for step in new.steps)
         if self._is_announced or places != self._places or is_disturbing:
             warnings = findings_text.render_findings(list_warnings(planned, run.session.found))
-            run.print(Group(*warnings, plan_text.render_applied_plan(new, run.session.fleet.names)))
+            run.print(Group(*warnings, render_applied_change(new, run.session.fleet.names)))
             if places != self._places:
                 run.print(summarize_placements(planned.projects))
             if self._places is None:
@@ -156,9 +157,13 @@ def _list_comebacks(c: FleetContext, run: TaskRun, planned: ChangePlan) -> dict[
 
 def report_plan(run: TaskRun, outcome: Outcome) -> None:
     """Show what a change would do."""
+    from overweave.cli.report.change_plan import render_change_plan
+
     projects, notes = outcome.planned.projects, map(_render_note, outcome.planned.change.notes)
+    warnings = findings_text.render_findings(outcome.warnings)
+    plan = render_change_plan(outcome.plan, run.session.fleet.names)
     run.show(
-        Group(run.render_plan(outcome.plan, outcome.warnings), *render_placements(projects), *notes),
+        Group(*warnings, plan, *render_placements(projects), *notes),
         data.plan(
             outcome.plan,
             findings=(*outcome.findings, *outcome.warnings),

@@ -20,6 +20,7 @@ from overweave.remote.steps.packages import list_docker_install_hosts
 from . import access, cuts
 from .terminal import apply_hanging_indent, summarize
 from .truncation import (
+    MAX_CONTAINERS_LENGTH,
     MAX_REMINDER_LENGTH,
     format_host_names,
     join_truncated,
@@ -54,23 +55,24 @@ def render_plan(result: Plan, order: Sequence[str]) -> RenderableType:
     )
 
 
+def describe_size(plan: Plan) -> str:
+    hosts = {step.host for step in plan.steps} - {""}
+    return f"{format_count(len(plan.steps), 'step')} on {format_count(len(hosts), 'host')}"
+
+
 def render_applied_plan(result: Plan, order: Sequence[str]) -> RenderableType:
     """Render a plan that is about to run. A terminal gets its size, and all that it stops or removes."""
     if not result:
         return render_plan(result, order)
-    size = (
-        f"{format_count(len(result.steps), 'step')} on "
-        f"{format_count(len({s.host for s in result.steps} - {''}), 'host')}"
-    )
     harms = group_by_key(
         (f"{step}, because {step.why}", step.host) for step in result.steps if step.destructive
     )
     summary = [
         Text.assemble(
-            (f"plan: {size}", "bold"),
+            (f"plan: {describe_size(result)}", "bold"),
             f" ({join_first_items([*dict.fromkeys(_list_stage_titles(result))], 5)})",
         ),
-        *_render_plan_effects(result, brief=True),
+        *render_plan_effects(result, brief=True, max_stopped_length=MAX_CONTAINERS_LENGTH),
         *(Text(f"{summarize_hosts(hosts)}: {what}", style="yellow") for what, hosts in harms.items()),
     ]
     return summarize(render_plan(result, order), apply_hanging_indent(summary))
@@ -102,17 +104,23 @@ def describe_interruptions(plan: Plan, *also_stopped: str) -> str:
 
 
 def _list_stage_titles(result: Plan) -> list[str]:
-    return [STAGE_LABELS.get(stage.title, stage.title) for stage in result.stages]
+    """Return the titles for people. That of a wave has the names of all its services."""
+    return [
+        join_first_items(STAGE_LABELS.get(stage.title, stage.title).split(" + "), 3, " + ")
+        for stage in result.stages
+    ]
 
 
 def _render_plan_summary(result: Plan) -> Iterator[Text]:
     yield Text(f"plan, in this order: {', '.join(_list_stage_titles(result))}", style="bold")
-    yield from _render_plan_effects(result)
+    yield from render_plan_effects(result)
     if VERBOSITY.get() is not Verbosity.VERBOSE and any(map(_format_file_diff, result.steps)):
         yield Text("--verbose shows what changes in files", style="dim")
 
 
-def _render_plan_effects(result: Plan, *, brief: bool = False) -> Iterator[Text]:
+def render_plan_effects(result: Plan, *, brief: bool = False, max_stopped_length: int = 0) -> Iterator[Text]:
+    """Yield what a plan restarts, deletes and blocks. With a ``max_stopped_length``, the containers that have
+    the same hosts stand together."""
     engines = [step.host for step in result.steps if "engine" in step.restarts]
     stopped = [
         (name, step.host)
@@ -125,7 +133,9 @@ def _render_plan_effects(result: Plan, *, brief: bool = False) -> Iterator[Text]
     restarts = {
         "engines that restart": summarize_hosts(engines) if brief else format_host_names(engines),
         "running containers that restart or stop": (
-            summarize_containers(stopped) if brief else join_truncated([*map(" on ".join, stopped)])
+            summarize_containers(stopped, max_stopped_length)
+            if max_stopped_length
+            else join_truncated([*map(" on ".join, stopped)])
         ),
     }
     if brief and not engines and not stopped:
@@ -145,7 +155,7 @@ def _render_steps_by_host(result: Plan, host_order: Sequence[str]) -> Iterator[T
         if section := "\n".join(
             f"{step}{step.why}{_format_file_diff(step)}" for step in by_host.get(host, ())
         ):
-            alike.setdefault(IP_ADDRESS_PATTERN.sub("", section.replace(host, "")), []).append(host)
+            alike.setdefault(mask_host(section, host), []).append(host)
     groups = list(alike.values())
     if split_at_limit(groups, MAX_HOST_SECTIONS)[1]:
         groups.sort(key=lambda hosts: _rank_disruption(by_host[hosts[0]]), reverse=True)
@@ -165,6 +175,11 @@ def _render_steps_by_host(result: Plan, host_order: Sequence[str]) -> Iterator[T
     if "" in by_host:
         yield Text("all hosts", style="bold")
         yield from _render_steps(by_host[""])
+
+
+def mask_host(text: str, host: str) -> str:
+    """Return the text without a host's name, and without any address."""
+    return IP_ADDRESS_PATTERN.sub("", text.replace(host, ""))
 
 
 def _rank_disruption(steps: Sequence[Step]) -> tuple[int, int, int]:

@@ -14,12 +14,13 @@ from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line, to_safe_text
 from overweave.core.wording import format_count, join_first_items
 from overweave.projects.planning.outcomes import FILE_STATES, UNCHANGED, Outcomes
+from overweave.projects.planning.starts import NEW_HERE
 from overweave.projects.planning.strategy import find_obstacle
 from overweave.projects.survey.facts import States, find_differing_replicas, find_placement
 
 from .serialise import JsonObject
-from .terminal import HangingLine, create_plain_table, summarize
-from .truncation import MAX_HOSTS_LENGTH, summarize_hosts
+from .terminal import HANGING_INDENT, HangingLine, create_plain_table, limit_width, summarize
+from .truncation import MAX_HOSTS_LENGTH, format_host_names, summarize_hosts
 
 if TYPE_CHECKING:
     from overweave.projects.daily.one_offs import OneOffs
@@ -116,14 +117,12 @@ def format_log_lines(prefix: str, lines: Sequence[str]) -> str:
 def render_placements(projects: Sequence[ProjectPlan]) -> Iterator[RenderableType]:
     for project in projects:
         table = create_plain_table(f"project {project.name}", "runs on", "because", overflow="fold")
-        for name, place in project.places.items():
-            table.add_row(
-                Text(_count_replicas(project, name)),
-                Text(", ".join(place.hosts)),
-                Text(place.why, style="dim"),
-            )
-        yield from (Text(), table)
-        yield from _render_notes(project)
+        placed = ((place, _count_replicas(project, name)) for name, place in project.places.items())
+        for place, names in group_by_key(placed).items():
+            hosts = format_host_names(place.hosts)
+            table.add_row(Text(", ".join(names)), Text(hosts), Text(place.why, style="dim"))
+        yield from (Text(), limit_width(table))
+        yield from _render_notes(project, explains=True)
 
 
 def summarize_placements(projects: Sequence[ProjectPlan]) -> RenderableType:
@@ -152,7 +151,12 @@ def _count_replicas(project: ProjectPlan, name: str) -> str:
     return name if count == 1 else f"{name} ({count}{' each' if has_several_hosts else ''})"
 
 
-def _render_notes(project: ProjectPlan) -> list[RenderableType]:
+def _render_list(line: str, style: str = "") -> RenderableType:
+    return limit_width(HangingLine(Text(to_safe_text(line), style=style), HANGING_INDENT))
+
+
+def _render_notes(project: ProjectPlan, *, explains: bool = False) -> list[RenderableType]:
+    """Render the warnings, and what changes. With ``explains``, also why services that run start anew."""
     lines: list[RenderableType] = [
         Text(f"warning: {to_safe_line(note, MAX_NOTE_LENGTH)}", style="yellow") for note in project.notes
     ]
@@ -165,18 +169,21 @@ def _render_notes(project: ProjectPlan) -> list[RenderableType]:
     elif project.files:
         lines.append(Text("--verbose names these files", style="dim"))
     if project.variables:
-        lines.append(
-            Text(to_safe_text(f"variables that change in {project.name}: {', '.join(project.variables)}"))
-        )
+        lines.append(_render_list(f"variables that change in {project.name}: {', '.join(project.variables)}"))
     if project.attachments:
         files = ", ".join(project.attachments)
-        lines.append(Text(to_safe_text(f"secrets and configs that change in {project.name}: {files}")))
+        lines.append(_render_list(f"secrets and configs that change in {project.name}: {files}"))
     if project.changes and any(state.containers for state in project.states.values()):
         lines += render_outcomes({project.name: project.outcomes}, "to be ")
+        lines += _render_reasons(project) if explains else ()
     lines += _render_strategies(project)
     if moved := project.images.moved_tags:
-        tags = (f"{image} on {summarize_hosts(hosts, MAX_HOSTS_LENGTH)}" for image, hosts in moved.items())
-        lines.append(Text(to_safe_text(f"tags that may move: {'; '.join(tags)}")))
+        by_hosts = group_by_key((tuple(hosts), image) for image, hosts in moved.items())
+        tags = (
+            f"{', '.join(images)} on {summarize_hosts(hosts, MAX_HOSTS_LENGTH)}"
+            for hosts, images in by_hosts.items()
+        )
+        lines.append(_render_list(f"tags that may move: {'; '.join(tags)}"))
     return lines
 
 
@@ -187,21 +194,35 @@ def render_outcomes(outcomes: Mapping[str, Outcomes], tense: str = "") -> Iterat
             f"{tense if outcome != UNCHANGED else ''}{outcome}: {join_first_items(names, MAX_SERVICE_NAMES)}"
             for outcome, names in names_by_outcome.items()
         )
-        yield HangingLine(Text(to_safe_text(f"{project}: {'; '.join(parts)}")), 2)
+        yield _render_list(f"{project}: {'; '.join(parts)}")
 
 
-def _render_strategies(project: ProjectPlan) -> Iterator[Text]:
-    groups = group_by_key(
-        (_describe_downtime(project, name), f"{name} ({found.why})" if found.why else name)
-        for name, found in project.strategies.items()
+def _render_reasons(project: ProjectPlan) -> Iterator[RenderableType]:
+    pairs = dict.fromkeys(
+        (reason, name) for (name, _), reason in project.reasons.items() if reason != NEW_HERE
     )
-    for heading, names in groups.items():
-        yield Text(to_safe_text(f"{heading}: {', '.join(names)}"))
+    for reason, names in group_by_key(pairs).items():
+        yield _render_list(f"  because {'each of ' if names[1:] else ''}{', '.join(names)} {reason}", "dim")
+
+
+def _describe_group(names: Sequence[str], why: str) -> str:
+    """Name some services, with the reason that each of them has."""
+    why = re.sub("^it ", "each ", why) if names[1:] else why
+    return ", ".join(names) + (f" ({why})" if why else "")
+
+
+def _render_strategies(project: ProjectPlan) -> Iterator[RenderableType]:
+    groups = group_by_key(
+        (_describe_downtime(project, name), (found.why, name)) for name, found in project.strategies.items()
+    )
+    for heading, pairs in groups.items():
+        parts = (_describe_group(names, why) for why, names in group_by_key(pairs).items())
+        yield _render_list(f"{heading}: {', '.join(parts)}")
     remedies = group_by_key(
         (found.remedy, name) for name, found in project.strategies.items() if found.remedy
     )
     for remedy, names in remedies.items():
-        yield Text(to_safe_text(f"to start {join_first_items(names, 5)} first: {remedy}"), style="dim")
+        yield _render_list(f"to start {join_first_items(names, 5)} first: {remedy}", "dim")
 
 
 def _describe_downtime(project: ProjectPlan, name: str) -> str:

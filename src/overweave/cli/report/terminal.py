@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from typing import Any, TextIO
 
 from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
+from rich.constrain import Constrain
 from rich.segment import Segment
 from rich.table import Table
 from rich.text import Text
@@ -23,7 +24,7 @@ from overweave.core.protocols import Progress
 HANGING_INDENT = 6
 """By how many columns the rest of a wrapped line is indented. Lines below it that belong to it are indented
 less."""
-
+MAX_WIDTH = 120
 
 LOG_DETAILS: ContextVar[Progress] = ContextVar("details", default=lambda host, what: None)
 """Receives what a summary leaves out."""
@@ -77,6 +78,11 @@ def summarize(whole: RenderableType, summary: RenderableType) -> RenderableType:
     for line in filter(str.strip, text.getvalue().splitlines()):
         LOG_DETAILS.get()("", line)
     return summary
+
+
+def limit_width(renderable: RenderableType) -> RenderableType:
+    """Wrap long lists also in a pipe, and on a very wide terminal."""
+    return Constrain(renderable, MAX_WIDTH)
 
 
 def width() -> int:

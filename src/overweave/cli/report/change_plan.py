@@ -1,0 +1,179 @@
+"""Renders the plan of a change to projects as an outline, in the order in which things happen."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from itertools import pairwise, takewhile
+from typing import NamedTuple
+
+from rich.console import Group, RenderableType
+from rich.text import Text
+
+from overweave.cli.execution.options import VERBOSITY, Verbosity
+from overweave.core.grouping import group_by_key
+from overweave.projects.addresses.steps import TranslateAddresses
+from overweave.projects.data.copying import CatchUp
+from overweave.projects.data.steps import CheckRoom, RememberData
+from overweave.projects.releases.steps import ReleaseStep
+from overweave.projects.steps.base import ProjectStep
+from overweave.projects.steps.files import CopyFiles, VerifyProject
+from overweave.projects.steps.records import RecordPlacement
+from overweave.projects.steps.services import AwaitServices, RevisitServices, ServiceStep, StartServices
+from overweave.remote.steps import Plan, Step
+
+from .plan_text import describe_size, mask_host, render_applied_plan, render_plan, render_plan_effects
+from .terminal import HangingLine, is_brief, limit_width
+from .truncation import format_host_ranges
+
+ROUTINE_STEPS = (
+    VerifyProject,
+    CheckRoom,
+    CatchUp,
+    RecordPlacement,
+    RememberData,
+    ReleaseStep,
+    TranslateAddresses,
+    AwaitServices,
+    RevisitServices,
+)
+"""The checks, waits and records that follow from the other steps. Only --verbose lists them."""
+MAX_STOPPED_LENGTH = 1200
+"""Of the list of containers that stop. The rows name all their services."""
+MAX_LABEL_WIDTH = 24
+NOUNS = ("image", "volume", "container", "network")
+"""They get a plural before a list of names."""
+
+
+class _Row(NamedTuple):
+    """Steps of one ``kind``. ``words`` has the alternatives for each word of their texts."""
+
+    kind: type
+    hosts: frozenset[str]
+    words: tuple[tuple[str, ...], ...]
+    why: str
+    is_disturbing: bool
+
+    @property
+    def text(self) -> str:
+        words = (
+            f"{own[0]}s" if following[1:] and own[0] in NOUNS else ", ".join(own)
+            for own, following in pairwise((*self.words, ()))
+        )
+        return " ".join(words) + (f", because {self.why}" if self.why else "")
+
+
+def render_change_plan(plan: Plan, hosts: Sequence[str]) -> RenderableType:
+    """Render all that a plan stops, and a row for the steps that are alike. --verbose lists every step."""
+    if not plan or VERBOSITY.get() is Verbosity.VERBOSE:
+        return render_plan(plan, hosts)
+    heading = Text.assemble(
+        ("plan, in this order", "bold"),
+        (f" ({describe_size(plan)}; --verbose lists each, with its reason)", "dim"),
+    )
+    effects = (
+        HangingLine(line, 6) for line in render_plan_effects(plan, max_stopped_length=MAX_STOPPED_LENGTH)
+    )
+    return limit_width(Group(heading, *effects, Text(), *_render_rows(list(_list_rows(plan)), hosts)))
+
+
+def render_applied_change(plan: Plan, hosts: Sequence[str]) -> RenderableType:
+    """Render a plan that is about to run. A terminal gets only its size, and what it stops or removes."""
+    return render_applied_plan(plan, hosts) if is_brief(sys.stdout) else render_change_plan(plan, hosts)
+
+
+def _render_rows(rows: Sequence[_Row], hosts: Sequence[str]) -> Iterator[RenderableType]:
+    labels = [_name_hosts(row, hosts) for row in rows]
+    width = max((len(label) for label in labels if len(label) <= MAX_LABEL_WIDTH), default=0)
+    for label, row in zip(labels, rows, strict=True):
+        line = Text.assemble((label.ljust(width), "bold"), "  ", (row.text, "yellow" * row.is_disturbing))
+        yield HangingLine(line, width + 4)
+
+
+def _name_hosts(row: _Row, hosts: Sequence[str]) -> str:
+    if "" in row.hosts or (hosts[1:] and row.hosts == {*hosts}):
+        return "all hosts"
+    return format_host_ranges(sorted(row.hosts))
+
+
+def _list_rows(plan: Plan) -> Iterator[_Row]:
+    has_several = len({step.project.name for step in plan.steps if isinstance(step, ServiceStep)}) > 1
+    copied: set[tuple[str, str, str]] = set()
+    for stage in plan.stages:
+        steps = []
+        for step in stage.steps:
+            if isinstance(step, CopyFiles):
+                # Each wave of services brings up to date what it mounts.
+                if (copy := (step.host, step.project.name, step.what)) in copied:
+                    continue
+                copied.add(copy)
+            if not isinstance(step, ROUTINE_STEPS):
+                steps.append(step)
+        alike = group_by_key(((type(step), _compare(step), _explain(step)), step) for step in steps)
+        yield from _join_rows([_make_row(own, names_project=has_several) for own in alike.values()])
+
+
+def _is_disturbing(step: Step) -> bool:
+    return bool(step.restarts or step.destructive)
+
+
+def _compare(step: Step) -> tuple[str, str]:
+    """Return what is equal for the steps of one row. Those of networks may differ in their hosts' names and
+    addresses."""
+    if isinstance(step, ProjectStep):
+        return step.project.name, str(step)
+    return "", str(step) if _is_disturbing(step) else mask_host(str(step), step.host)
+
+
+def _explain(step: Step) -> str:
+    """Return the reason for a step that stops or removes something. Those for starts stand with their
+    project."""
+    is_explained = _is_disturbing(step) or isinstance(step, ServiceStep)
+    return step.why if is_explained and not isinstance(step, StartServices) else ""
+
+
+def _make_row(steps: Sequence[Step], *, names_project: bool) -> _Row:
+    first = steps[0]
+    prefix = f"{first.project.name}: " if names_project and isinstance(first, ServiceStep) else ""
+    columns = zip(*(f"{prefix}{step}".split() for step in steps), strict=False)
+    return _Row(
+        type(first),
+        frozenset(step.host for step in steps),
+        tuple((_elide_difference(column),) for column in columns),
+        _explain(first),
+        any(map(_is_disturbing, steps)),
+    )
+
+
+def _elide_difference(words: Sequence[str]) -> str:
+    """Return the word, or the part of a name that several have in common, as in ``anchor-…``."""
+    if len({*words}) == 1:
+        return words[0]
+    columns = zip(*(word.split("-") for word in words), strict=False)
+    shared = takewhile(lambda parts: len({*parts}) == 1, columns)
+    return "-".join([*(parts[0] for parts in shared), "…"])
+
+
+def _join_rows(rows: Sequence[_Row]) -> list[_Row]:
+    """Join the rows that differ in only one word, as `pull a` and `pull b` do."""
+    joined: list[_Row] = []
+    for row in rows:
+        for index, earlier in enumerate(joined):
+            if both := _join_pair(earlier, row):
+                joined[index] = both
+                break
+        else:
+            joined.append(row)
+    return joined
+
+
+def _join_pair(earlier: _Row, row: _Row) -> _Row | None:
+    if earlier._replace(words=row.words) != row or len(earlier.words) != len(row.words):
+        return None
+    if "(" in row.text:
+        return None  # A size or a subnet belongs to one thing.
+    pairs = list(zip(earlier.words, row.words, strict=True))
+    # The first word is the verb, or the project.
+    if sum(ours != theirs for ours, theirs in pairs) != 1 or earlier.words[0] != row.words[0]:
+        return None
+    return earlier._replace(words=tuple(ours if ours == theirs else ours + theirs for ours, theirs in pairs))
