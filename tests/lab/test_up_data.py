@@ -22,7 +22,7 @@ from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
-PAGE = (CHECKOUT / "docs/data.md").read_text()
+PAGE = (CHECKOUT / "docs/hosts.md").read_text()
 IMAGE, PGDATA = "postgres:17-alpine", "/var/lib/postgresql/data"
 ENTRY = f"""\
 mkdir -p /var/run/postgresql; chown -R nobody {PGDATA} /var/run/postgresql; chmod 700 {PGDATA}
@@ -95,24 +95,31 @@ def run_shell(project, command):
     return project.bed.run("-c", command, program=Path("/bin/sh"), cwd=project.folder)
 
 
-def test_backup_is_restored_onto_another_host_as_the_manual_says(hosts, create_project):
+@pytest.mark.parametrize("names_lost_host", [True, False], ids=["as written", "without the lost host"])
+def test_backup_is_restored_onto_another_host_as_the_manual_says(hosts, create_project, names_lost_host):
     shop = start_database(create_project, "shop")
     refused = shop.up(*shop.place(db=23))
     assert (refused.status, "would serve a separate copy" in refused.said) == (4, True)
 
-    backup, unpack, up = re.findall(r"(?m)^    (.*)", PAGE.partition("## Back up")[2].partition("\n## ")[0])
+    section = PAGE.partition("### Without a dump")[2].partition("\n#")[0]
+    backup, unpack, up = re.findall(r"(?m)^    (.*)", section)
+    if not names_lost_host:
+        up = up.replace(",db1 --skip-unreachable", "")
     run_shell(shop, backup.replace("exec", f"exec {shlex.join(shop.hosts)}")).ok()
     shop.on(3, "sync")
     drill.power_off_hosts(hosts.hosts[2:])
     try:
-        web1, db2 = (f"root@{host.address}" for host in hosts.hosts[:2])
+        web1, db2, db1 = (f"root@{host.address}" for host in hosts.hosts)
         ssh = f"ssh -i {hosts.wanted()['ssh']['key']} -o UserKnownHostsFile={hosts.lab.known_hosts}"
         subprocess.run(unpack.replace("ssh db2", f"{ssh} {db2}"), shell=True, cwd=shop.folder, check=True)
-        run_shell(shop, up.replace("web1", web1).replace("db2", db2)).ok()
+        ran = run_shell(shop, up.replace("web1", web1).replace("db2", db2).replace("db1", db1)).ok()
+        assert ("is removed from the networks as dead" in ran.out + ran.err) == names_lost_host
         assert ask(shop, 2) == "42"
     finally:
         drill.power_on_hosts(hosts.hosts[2:])
     wait_for(lambda: hosts.hosts[2].run(("docker", "exec", "shop-db-1", "true")).ok, 120, "the old database")
+    if names_lost_host:
+        hosts.run("add-host", db1, *shop.hosts, "--yes").ok()
     shop.up().ok()
     assert (list(shop.list_containers()), list_states(shop)) == (
         ["db@2"],
