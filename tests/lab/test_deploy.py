@@ -65,6 +65,8 @@ def check_green_matrix(first):
 
 
 def check_each_step_is_reported_once(first):
+    assert "the engines use Consul on host1" in first[0].err
+    assert f"by the drop-in {DROP_IN}" in first[0].err
     reported = [line.split("s  ", 1)[1] for line in first[0].err.splitlines()]
     for number in (1, 2, 3):
         for step in (

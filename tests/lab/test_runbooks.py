@@ -76,7 +76,7 @@ def test_rolling_restart_requires_confirmation(deployed):
     ran = deployed.fab("runbook.rolling-engine-restart", *HOSTS)
     assert ran.status == 2
     assert ran.err.endswith(
-        "overweave: The engine of host2 restarts: restart the engine. Nobody is there to ask.\n"
+        "overweave: Next, on host2: restart the engine. Nobody is there to ask.\n"
         "  -> add --yes to go on without asking\n"
     )
     assert deployed.pids() == before

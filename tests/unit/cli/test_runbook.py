@@ -125,6 +125,6 @@ def test_rolling_restart_stops_after_failed_connectivity_proof():
 
 def test_rolling_restart_requires_confirmation():
     engines = FakeRollingRestart()
-    with pytest.raises(UsageError, match=r"The engine of h1 restarts: restart the engine\. Nobody is"):
+    with pytest.raises(UsageError, match=r"Next, on h1: restart the engine\. Nobody is"):
         engines.restart(yes=False)
     assert engines.done == []

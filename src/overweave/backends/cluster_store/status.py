@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from overweave.core.model import Fleet
 from overweave.core.printable import to_safe_line
 from overweave.overlay.interface.control_plane import ControlPlane, Membership
 from overweave.overlay.underlay.addresses import choose_advertise_addresses, collect_fleet_addresses
+from overweave.remote.facts.docker.docker_unit import DROP_IN
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.gossip.islands import find_unseen_peers
@@ -27,6 +29,7 @@ def describe_control_plane(facts: FleetFacts) -> ControlPlane:
         knows_all_members=bool(cluster.led_store),
         unnamed_engines=sorted(engines - facts.ipv4_addresses),
         unlisted=_describe_unlisted(facts),
+        setup=f"the engines use {_locate_store(facts.fleet)}, by the drop-in {DROP_IN}",
     )
 
 
@@ -52,11 +55,14 @@ def _describe_store(facts: FleetFacts) -> str:
     fleet, store = facts.fleet, facts.part(ClusterFacts).store
     if store is None:
         return "none runs"
-    location = (
-        f"at {fleet.store.external_endpoint}" if fleet.store.external else f"on {', '.join(fleet.servers)}"
-    )
     leader = f"leader {store.leader}, {len(store.nodes)} engines registered"
-    return f"{fleet.store.title} {location}, {leader if store.leader else 'no leader'}"
+    return f"{_locate_store(fleet)}, {leader if store.leader else 'no leader'}"
+
+
+def _locate_store(fleet: Fleet) -> str:
+    store = fleet.store
+    location = f"at {store.external_endpoint}" if store.external else f"on {', '.join(fleet.servers)}"
+    return f"{store.title} {location}"
 
 
 def _explain_outage(facts: FleetFacts) -> str:

@@ -105,7 +105,7 @@ def one_by_one(
     """
     for plan in plans:
         first = plan.steps[0]
-        confirm(f"The engine of {first.host} restarts: {first}.", yes=yes)
+        confirm(f"Next, on {first.host}: {first}.", yes=yes)
         act(plan)
         matrix = proven()
         text.console().print(text.render_proof(matrix))

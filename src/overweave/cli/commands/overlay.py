@@ -120,6 +120,8 @@ def deploy_overlay(
         if result.proofs:
             run.print(summarize_proofs(result.proofs))
         extra_json = _deployment_to_json(run, result, projects) if options.json else {}
+        if deployed.plan:
+            _report_setup(run)
         if deployed.done.islands and matrix and matrix.green:
             progress("", f"{len(deployed.done.islands)} gossip islands were healed, without a restart")
         if matrix is None and _needs_main_proof(run, result):
@@ -138,6 +140,14 @@ def deploy_overlay(
         if matrix and not projects:
             command = f"docker run --network {session.fleet.network.name} IMAGE"
             progress("", f"next: start containers with `{command}`, on any of the hosts")
+
+
+def _report_setup(run: TaskRun) -> None:
+    """Say what the backend has added to Docker."""
+    from overweave.overlay.interface.lookup import describe_control_plane
+
+    if setup := describe_control_plane(run.session.found).setup:
+        run.progress("", setup)
 
 
 def _needs_main_proof(run: TaskRun, result: FleetDeployment) -> bool:

@@ -48,3 +48,5 @@ class ControlPlane:
     """A sentence on each of those, for `status`."""
     warnings: Sequence[str] = ()
     """A line on each risk, with its fix, for `status`."""
+    setup: str = ""
+    """Where it runs and how engines find it, if Docker does not bring it along; for a deployment's end."""
