@@ -33,7 +33,8 @@ def stream_logs(
             *lines, rests[kind] = (rests.get(kind, b"") + data).split(b"\n")
             if len(rests[kind]) > CHUNK_BYTES:
                 lines.append(rests.pop(kind))
-            show([line.decode(errors="replace").rstrip("\r") for line in lines])
+            # Compose clears the terminal's line before it says that a container has exited.
+            show([line.decode(errors="replace").strip("\r") for line in lines])
     if frame[1] != b"0":
         raise OverweaveError("`docker compose logs` has failed", host=host, hint="its message is above")
 
