@@ -68,12 +68,13 @@ def test_bench_refuses_unknown_network_single_host_and_bad_options(deployed):
     for host in ("host1", "host2"):
         assert (
             f"{host}: no container of Overweave runs on network nowhere here\n"
-            "  -> `overweave deploy-overlay` makes one on every host; --network NAME measures another network"
+            "  -> `overweave deploy-overlay -H host1,host2` makes one on every host; "
+            "--network NAME measures another network"
         ) in unknown_network.said
     single_host = deployed.fab("bench-overlay", "-H", "host1")
     assert (single_host.status, single_host.said) == (
         2,
-        "overweave: a benchmark needs two hosts\n  -> as in overweave bench-overlay -H host1,host2",
+        "overweave: a benchmark needs two hosts\n  -> as in `overweave bench-overlay -H host1,host2`",
     )
     for option, message in (
         (

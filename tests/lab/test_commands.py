@@ -312,7 +312,7 @@ def test_consul_ui_refuses_host_without_consul(clean):
     ran = clean.fab("consul-ui", "-H", "host2")
     assert (ran.status, ran.said, ran.out) == (
         4,
-        "overweave: host2: no Consul answers here\n  -> `overweave status` shows where the store is",
+        "overweave: host2: no Consul answers here\n  -> `overweave status -H host2` shows where the store is",
         "",
     )
 

@@ -2,35 +2,144 @@
 
 from __future__ import annotations
 
+import re
+import shlex
+
 import pytest
+from tests.lab.bed import OVERWEAVE
 from tests.lab.marks import CURRENT
 from tests.lab.projects import Project, create_project_bed
+from tests.lab.swarms import extract_suggested_commands
 from tests.lab.test_proxy import await_status, read_page_files
 from tests.lab.traefik import ensure_traefik
 
+from overweave.cli.shell import habits, pointers
+from overweave.cli.shell.collection import collect
 from overweave.lab.program_image import create_program_image
+from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
 SERVER = """image: IMAGE
     command: sh -c 'echo shop > /etc/index.html; exec httpd -f -h /etc'
     stop_signal: KILL"""
+WORKER = """\
+services:
+  worker: {image: IMAGE, command: sleep 1d, stop_signal: KILL, environment: ["VERSION=${VERSION:-1}"]}
+"""
 
 
-def test_first_start_behind_traefik_takes_one_up_for_each_project(tmp_path):
+@pytest.fixture(scope="module")
+def bed(tmp_path_factory):
+    with create_project_bed(CURRENT, tmp_path_factory.mktemp("habits")) as bed:
+        yield bed
+
+
+def type_command(bed, line, **more):
+    """Run a command line in a folder that has no project."""
+    return bed.run(*shlex.split(line)[1:], program=OVERWEAVE, cwd=bed.folder, **more)
+
+
+def find_command(ran, task):
+    return next(
+        command for command in extract_suggested_commands(ran) if command.startswith(f"overweave {task}")
+    )
+
+
+def test_first_start_behind_traefik_takes_one_up_for_each_project(bed):
     edge_file, shop_file, _ = read_page_files()
-    with create_project_bed(CURRENT, tmp_path) as bed:
-        create_program_image(bed.hosts[0], ensure_traefik(3), bed.image, "traefik:v3")
-        edge, shop = Project(bed, "edge"), Project(bed, "shop")
-        edge.write({"compose.yaml": edge_file})
-        shop.write({"compose.yaml": shop_file.replace("image: traefik/whoami", SERVER)})
+    create_program_image(bed.hosts[0], ensure_traefik(3), bed.image, "traefik:v3")
+    edge, shop = Project(bed, "edge"), Project(bed, "shop")
+    edge.write({"compose.yaml": edge_file})
+    shop.write({"compose.yaml": shop_file.replace("image: traefik/whoami", SERVER)})
 
-        edge.type("up", *edge.hosts, "--fleet-socket", "proxy", "--dry-run").ok()
-        assert "proxy" not in bed.do("host1", "docker network ls")
-        first = edge.type("up", *edge.hosts, "--fleet-socket", "proxy").ok()
-        second = shop.type("up", *shop.hosts, *shop.place(web=23)).ok()
-        await_status(bed, "shop", 200)
-        assert bed.do("host1", "docker network inspect -f '{{.Scope}}' proxy").strip() == "swarm"
-        assert "warning" not in first.err + second.err
-        with edge.expect_restarts():
-            assert "nothing to do" in edge.type("up", *edge.hosts).ok().out
+    edge.type("up", *edge.hosts, "--fleet-socket", "proxy", "--dry-run").ok()
+    assert "proxy" not in bed.do("host1", "docker network ls")
+    first = edge.type("up", *edge.hosts, "--fleet-socket", "proxy").ok()
+    second = shop.type("up", *shop.hosts, *shop.place(web=23)).ok()
+    await_status(bed, "shop", 200)
+    assert bed.do("host1", "docker network inspect -f '{{.Scope}}' proxy").strip() == "swarm"
+    assert "warning" not in first.err + second.err
+    with edge.expect_restarts():
+        assert "nothing to do" in edge.type("up", *edge.hosts).ok().out
+    assert "there is no service 'proxy' in shop, but in edge" in shop.type("logs", *shop.hosts, "proxy").said
+
+    # The fix for another project must not deploy this one's files.
+    edge.up("--fleet-socket", "none").ok()
+    fix = find_command(shop.type("up", *shop.hosts).ok(), "up -p edge")
+    type_command(bed, fix.replace("FILE", "edge") + " -y").ok()
+    await_status(bed, "shop", 200)
+
+
+def test_printed_commands_work_when_typed_and_habits_do(bed):
+    jobs = Project(bed, "jobs")
+    jobs.write({"compose.yaml": WORKER, "two.env": "VERSION=2"})
+    start = f"overweave {shlex.join(jobs.hosts)} -f jobs/compose.yaml -p night"
+    type_command(bed, f"{start} up -d -y").ok()
+    type_command(bed, f"{start} --env-file jobs/two.env up -y").ok()
+    assert "VERSION=2" in type_command(bed, f"{start} exec worker env").ok().out
+    type_command(bed, f"{start} rollback 1 -y").ok()
+    assert "VERSION=1" in type_command(bed, f"{start} exec worker env").ok().out
+    assert "takes one release" in type_command(bed, f"{start} rollback 1 --to 2").said
+
+    log = bed.folder / "log"
+    with (
+        log.open("w") as file,
+        bed.start("logs", *jobs.hosts, "-p", "night", "-f", "-v", stdout=file, stderr=file) as follower,
+    ):
+        # Compose says nothing while it follows a silent container.
+        wait_for(
+            lambda: (
+                bed.do("host1", "docker exec night-worker-1 sh -c 'echo tick > /proc/1/fd/1'")
+                or "| tick" in log.read_text()
+            ),
+            60,
+            "a line of the log",
+        )
+        stopped = type_command(bed, f"{start} stop -t 5 worker").ok()
+        wait_for(lambda: "exited with code" in log.read_text(), 60, "the last line")
+        follower.terminate()
+    assert "here, -t means the time limit of ssh" in stopped.err
+    assert re.search(r"(?m)^[\d.]+  worker-1 exited with code", log.read_text()), log.read_text()
+
+    assert (
+        "Exited"
+        in type_command(bed, find_command(type_command(bed, f"{start} exec worker env"), "ps")).ok().out
+    )
+    type_command(bed, f"{start} down -y").ok()
+    type_command(bed, find_command(type_command(bed, f"{start} start worker"), "up")).ok()
+    assert "VERSION=1" in type_command(bed, f"{start} exec worker env").ok().out
+
+
+def test_second_project_joins_the_saved_inventory(bed):
+    first, second = Project(bed, "first"), Project(bed, "second")
+    for project in (first, second):
+        project.write({"compose.yaml": WORKER})
+    assert "next: `overweave ps`" in first.type("up", *first.hosts, "--save-inventory").ok().err
+    assert "added second to" in first.type("up", "-f", "../second", "--save-inventory").ok().err
+    listed = first.type("ps").ok().out
+    assert ("first/worker" in listed, "second/worker" in listed) == (True, True)
+
+
+def test_each_command_and_flag_of_compose_works_or_has_a_pointer(bed):
+    tasks = {context.name: context for context in collect(bed.folder).to_contexts()}
+    commands = re.findall(r"(?m)^  ([a-z]+)  ", bed.do("host1", "docker compose --help"))
+    assert {*commands} - {*tasks, *pointers.COMMANDS} == set()
+    unknown = []
+    for task in sorted({*commands} & {*habits.COMPOSE_FLAGS}):
+        flags = re.findall(
+            r"(?m)^ {2,6}(?:(-\w), )?(--[\w-]+)", bed.do("host1", f"docker compose {task} --help")
+        )
+        known = {*tasks[task].flags, *tasks[task].flags.aliases, *habits.COMPOSE_FLAGS[task]}
+        unknown += [
+            (task, flag)
+            for pair in flags
+            for flag in filter(None, pair)
+            if not (
+                flag in known
+                or pointers.find_option_advice(task, flag)
+                or (task, flag) in pointers.OTHER_MEANINGS
+            )
+        ]
+    # The loop over the words handles these two.
+    assert unknown == [("run", "-i"), ("run", "-p")]

@@ -47,6 +47,7 @@ def test_same_machine_under_two_names_is_refused(untouched):
 
 
 def test_deploy_reports_refused_ssh_port_and_unreachable_host(untouched):
+    kept = f"-H host1,host2:2222,root@{NET}.99 --connect-timeout 1"
     assert_refused(
         untouched,
         "-t",
@@ -61,8 +62,8 @@ def test_deploy_reports_refused_ssh_port_and_unreachable_host(untouched):
         "  -> is the host up, and does a firewall let ssh through?\n"
         "  nothing was changed: this command needs all of its hosts\n"
         f"  -> to go on without host2, {NET}.99, use -H host1\n"
-        "  -> if host2 is gone for good: `overweave remove-host host2 --dead`\n"
-        f"  -> if {NET}.99 is gone for good: `overweave remove-host {NET}.99 --dead`",
+        f"  -> if host2 is gone for good: `overweave remove-host host2 --dead {kept}`\n"
+        f"  -> if {NET}.99 is gone for good: `overweave remove-host {NET}.99 --dead {kept}`",
     )
 
 

@@ -170,7 +170,9 @@ def test_networks_report_matches_engine_and_kernel_state(shop):
     ran = shop.fab("networks", "-H", "host1", "--network", "shop", "--tree").ok()
     seen = f"BROKEN: {port['name']}, the other end of eth0 of db, is in no bridge, not in {port['master']}\n"
     assert seen in ran.out
-    assert ran.out.endswith("\n1 thing is not as it should be: `overweave doctor` looks for the cause\n")
+    assert ran.out.endswith(
+        "\n1 thing is not as it should be: `overweave doctor -H host1 --network shop` looks for the cause\n"
+    )
     unknown_network = shop.fab("networks", "--network", "shops")
     assert (unknown_network.status, unknown_network.said) == (
         2,

@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.unit.cli.execution.test_options import CONTEXT
 
 from overweave.cli.commands.inventory import inventory_example
-from overweave.cli.shell import catalogue
+from overweave.cli.shell.entries import CATALOGUE_FILE
 from overweave.inventory.load import load_piped_inventory
 
 ROOT = Path(__file__).parents[2]
@@ -48,7 +48,7 @@ def test_user_facing_text_mentions_no_repository_file_missing_from_installed_pac
             and path.suffix != ".py"
             and path.name != "example.yml"
         },
-        catalogue.CATALOGUE_FILE: catalogue.CATALOGUE_FILE.read_text().replace("\\n", " "),
+        CATALOGUE_FILE: CATALOGUE_FILE.read_text().replace("\\n", " "),
     }
     assert {path.suffix for path in shown} >= {".py", ".sh", ".pl", ".j2", ".js", ".yml"}
     found = {

@@ -7,7 +7,7 @@ import pytest
 
 import overweave
 from overweave.agent.model.placement import FORMAT_VERSION, make_empty_record
-from overweave.cli.shell import catalogue
+from overweave.cli.shell.entries import read_entries
 from overweave.core.command import CommandResult
 from overweave.remote.facts.installed import projects
 
@@ -32,10 +32,7 @@ HARMLESS = """
 
 def test_each_task_that_changes_hosts_looks_at_the_projects_or_is_known_to_be_harmless():
     entries = (
-        e
-        for part, found in catalogue.read_entries().items()
-        if part.isidentifier() and part != "lab"
-        for e in found
+        e for part, found in read_entries().items() if part.isidentifier() and part != "lab" for e in found
     )
     changing = {
         e["name"]

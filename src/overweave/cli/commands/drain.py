@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 @cluster_task(
-    section=Section.CHANGE,
+    section=Section.PROJECTS,
     groups=["instructions"],
     iterable=["stay"],
     help=INSTRUCTION_HELP

@@ -9,7 +9,7 @@ from rich.console import Group
 from rich.text import Text
 
 from overweave.backends.swarm.managers import list_promoted_hosts
-from overweave.cli.execution import fleet
+from overweave.cli.execution import fleet, printed_commands
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.inventory_file import find_inventory_file
 from overweave.cli.execution.options import CHANGING_NETWORK, GONE, Options
@@ -25,7 +25,7 @@ from overweave.hosts.deployment import preview_further_networks
 from overweave.hosts.membership import MembershipChange
 from overweave.hosts.projects import describe_departure
 from overweave.inventory.decode import decode_text
-from overweave.inventory.hosts_option import parse_host
+from overweave.inventory.hosts_option import expand_host_ranges, parse_host
 from overweave.inventory.yaml_text import find_host_lines
 from overweave.overlay.bench.untune import apply_untuning, plan_untuning
 from overweave.overlay.changes import apply_plan
@@ -74,6 +74,7 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
             f"add-host {host}: the inventory has no host {', '.join(missing)}",
             hint="write it under `hosts:` of the inventory first, or name all hosts with -H",
         )
+    printed_commands.replace_hosts(chosen)
     with start_run(c, options, among=wanted) as run:
         if run.skipped and (silent := [name for name in names if name in run.skipped.errors]):
             raise run.skipped.errors[silent[0]]
@@ -171,6 +172,9 @@ def remove_host(
             if dead
             else membership.remove_live_host(session, name, confirm_and_untune, disconnect=disconnect)
         )
+        words = expand_host_ranges(c.host_names)
+        gone = {name, leaving.access.address}
+        printed_commands.replace_hosts([word for word in words if parse_host(word).name not in gone])
         result = replace(result, plan=Plan(untuning.stages + of_projects.stages + result.plan.stages))
         run.update_translations(result.plan, without=name)
         done = f"{name} is out of the overlay" if result.plan else f"nothing to do: no host knows {name}"

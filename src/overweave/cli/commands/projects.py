@@ -41,7 +41,7 @@ from overweave.remote.steps import make_plan
 
 
 @cluster_task(
-    section=Section.INSPECT,
+    section=Section.PROJECTS,
     featured=1,
     read_only=True,
     iterable=["compose", "env_file", "service"],
@@ -71,7 +71,7 @@ def ps(
 
 
 @cluster_task(
-    section=Section.INSPECT,
+    section=Section.PROJECTS,
     featured=2,
     read_only=True,
     iterable=["compose", "env_file", "service"],
@@ -153,7 +153,8 @@ def logs(
 
 @cluster_task(
     name="exec",
-    section=Section.INSPECT,
+    section=Section.PROJECTS,
+    featured=3,
     iterable=["compose", "env_file", "env"],
     help=PROJECT_HELP
     | COMMAND_HELP
@@ -206,7 +207,7 @@ def exec_(
 
 
 @cluster_task(
-    section=Section.INSPECT,
+    section=Section.PROJECTS,
     iterable=["compose", "env_file", "service", "discard"],
     help=PROJECT_HELP
     | SERVICE_HELP
@@ -268,8 +269,8 @@ def data(
 
 
 @cluster_task(
-    section=Section.CHANGE,
-    featured=3,
+    section=Section.PROJECTS,
+    featured=5,
     iterable=["compose", "env_file"],
     help=PROJECT_HELP
     | {

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from overweave.cli.execution.changes import (
     CHANGE_OPTIONS,
     INSTRUCTION_HELP,
@@ -14,17 +16,19 @@ from overweave.cli.execution.changes import (
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import READING, Options, exit_unless
 from overweave.cli.execution.projects import PROJECT_HELP, Selection
-from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.running_projects import SERVICE_HELP, find_projects
+from overweave.cli.report.projects import list_rows
 from overweave.cli.report.releases import releases_to_json, render_releases
 from overweave.cli.report.serialise import build_json_report
+from overweave.core.errors import UsageError
 from overweave.projects.change.kinds import for_rollback
 from overweave.projects.change.model import Instructions
 from overweave.projects.releases.history import find_history
 from overweave.projects.releases.usability import find_unusable_releases
 
 
-@cluster_task(section=Section.INSPECT, read_only=True, iterable=["compose", "env_file"], help=PROJECT_HELP)
+@cluster_task(section=Section.PROJECTS, read_only=True, iterable=["compose", "env_file"], help=PROJECT_HELP)
 def releases(
     c: FleetContext,
     options: Options = READING,
@@ -49,13 +53,17 @@ def releases(
 
 
 @cluster_task(
-    section=Section.CHANGE,
+    section=Section.PROJECTS,
+    featured=4,
     groups=["instructions"],
     iterable=["compose", "env_file", "service"],
     help=PROJECT_HELP
     | SERVICE_HELP
     | INSTRUCTION_HELP
-    | {"to": "the number of a release, as `releases` lists it (default: the one that ran before)"},
+    | {
+        "to": "the number of a release, as `releases` lists it (default: the one that ran before); "
+        "it may also follow the task without the option"
+    },
 )
 def rollback(
     c: FleetContext,
@@ -68,16 +76,17 @@ def rollback(
     instructions: Instructions = INSTRUCTIONS,
 ) -> None:
     """
-    Return a project, or some services, to the release that ran before.
+    Return a project to the release that ran before.
 
-    Replaces the containers as `up` does, from the files and images that the hosts have kept, so with
-    --project it needs no files. After an update that is half done, it returns to the last whole release. It
-    undoes no migration.
+    Takes all services, or those that you name. Replaces the containers as `up` does, from the files and
+    images that the hosts have kept, so with --project it needs no files. After an update that is half done,
+    it returns to the last whole release. It undoes no migration.
 
     Example: overweave rollback web
     """
     with start_run(c, options) as run:
-        selection, named = Selection(compose, project, env_file), service or ()
+        selection = Selection(compose, project, env_file)
+        named, to = _take_release_number(run, selection, service or (), to)
         survey = survey_releases(run, find_projects(run, selection, named), selection)
         change = for_rollback(survey, named, to, instructions)
         outcome = perform_change(c, run, change)
@@ -87,3 +96,17 @@ def rollback(
         run.progress("", change.result)
         report_outcome(run, outcome, "rollback", release=change.release)
     exit_unless(outcome.is_healthy)
+
+
+def _take_release_number(
+    run: TaskRun, selection: Selection, words: Sequence[str], to: int
+) -> tuple[list[str], int]:
+    """Return the services among the words, and the release: a number that is no service's name, or ``to``."""
+    if numbers := {word for word in words if word.isdecimal()}:
+        numbers -= {row.service for row in list_rows(find_projects(run, selection))}
+    if len(wanted := {*map(int, numbers), *filter(None, [to])}) > 1 or 0 in wanted:
+        raise UsageError(
+            f"rollback takes one release, counted from 1, and got {' and '.join(map(str, sorted(wanted)))}",
+            hint="`overweave releases` lists them",
+        )
+    return [word for word in words if word not in numbers], max(wanted, default=0)

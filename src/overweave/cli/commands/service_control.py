@@ -82,7 +82,7 @@ def _control_services(
         )
 
 
-@cluster_task(section=Section.CHANGE, iterable=LISTS, help=HELP)
+@cluster_task(section=Section.PROJECTS, iterable=LISTS, help=HELP)
 def stop(
     c: FleetContext,
     options: Options = OPTIONS,
@@ -102,7 +102,7 @@ def stop(
     _control_services(c, options, selection, service or [], plan_stop, "stopped")
 
 
-@cluster_task(section=Section.CHANGE, iterable=LISTS, help=WAITING_HELP)
+@cluster_task(section=Section.PROJECTS, iterable=LISTS, help=WAITING_HELP)
 def start(
     c: FleetContext,
     options: Options = OPTIONS,
@@ -125,7 +125,7 @@ def start(
     )
 
 
-@cluster_task(section=Section.CHANGE, iterable=LISTS, help=WAITING_HELP)
+@cluster_task(section=Section.PROJECTS, iterable=LISTS, help=WAITING_HELP)
 def restart(
     c: FleetContext,
     options: Options = OPTIONS,
@@ -149,7 +149,7 @@ def restart(
 
 
 @cluster_task(
-    section=Section.CHANGE,
+    section=Section.PROJECTS,
     iterable=["compose", "env_file", "env"],
     help=PROJECT_HELP
     | COMMAND_HELP
@@ -202,7 +202,7 @@ def run(
 
 
 @cluster_task(
-    section=Section.CHANGE,
+    section=Section.PROJECTS,
     iterable=["compose", "env_file"],
     help=PROJECT_HELP
     | {

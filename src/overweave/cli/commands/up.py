@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import os
-import sys
-from collections.abc import Sequence
 from dataclasses import replace
 
-from overweave.cli.execution import fleet
 from overweave.cli.execution.changes import (
     INSTRUCTION_HELP,
     INSTRUCTIONS,
@@ -19,11 +15,9 @@ from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.inventory_file import DEFAULT_INVENTORY
 from overweave.cli.execution.options import Options, exit_unless
 from overweave.cli.execution.projects import PROJECT_HELP, Selection, choose_sources
-from overweave.cli.execution.runner import TaskRun, start_run
-from overweave.cli.execution.session import Progress, add_given_key, load_task_fleet, prompt_yes_no
-from overweave.core.compose import ComposeSource
-from overweave.core.errors import UsageError
-from overweave.core.files import write_atomically
+from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.saved_inventory import has_inventory, offer_inventory
+from overweave.cli.execution.session import Progress, load_task_fleet
 from overweave.core.protocols import Activity
 from overweave.projects.change.kinds import UpRequest, for_up
 from overweave.projects.change.model import Checkout, Instructions
@@ -56,7 +50,8 @@ UP_REQUEST = UpRequest()
         "no-build": "build nothing: take the images that the hosts or the registry have",
         "build-on": "the host that builds from now on, one for each architecture; `any` returns to the "
         "default, a host of the project without data",
-        "save-inventory": f"write the hosts and projects to {DEFAULT_INVENTORY}, without asking",
+        "save-inventory": f"write the hosts and projects to {DEFAULT_INVENTORY} without asking, or add the "
+        "projects to the inventory that is there",
         "yes": "don't ask before containers restart or stop",
     },
 )
@@ -85,10 +80,6 @@ def up(
     """
     progress = Progress()
     wanted = load_task_fleet(c, options.inventory, progress)
-    if save_inventory and (
-        fleet.read_inventory(c.host_names, options.inventory).fleet or DEFAULT_INVENTORY.exists()
-    ):
-        progress("", "warning: there is an inventory already, so none is written")
     progress("", Activity("reading the Compose files"))
     sources = choose_sources(wanted, Selection(compose, project, env_file, profile))
     change = for_up(wanted, sources, request, instructions, replaces_network=options.replace_network)
@@ -100,33 +91,9 @@ def up(
             report_plan(run, outcome)
             return
         report_outcome(run, outcome, "up")
-    if not fleet.read_inventory(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config).fleet:
-        pinned = [replace(found.source, project=found.name) for found in checkouts]
-        _offer_inventory(c, run, pinned, save=save_inventory)
-    elif outcome.plan and outcome.is_healthy:
+    is_listed = has_inventory(c, options.inventory)
+    pinned = [replace(found.source, project=found.name) for found in checkouts]
+    offer_inventory(c, run, pinned, save=save_inventory)
+    if is_listed and outcome.plan and outcome.is_healthy:
         progress("", "next: the tasks ps and logs show the services; check tests them")
     exit_unless(outcome.is_healthy)
-
-
-def _offer_inventory(c: FleetContext, run: TaskRun, sources: Sequence[ComposeSource], *, save: bool) -> None:
-    """Write an inventory if the user wants one. It needs no placement, because the hosts have that."""
-    path, session = DEFAULT_INVENTORY, run.session
-    if os.path.lexists(path):
-        return
-    benefit = f"{path}, so that later commands here need no options"
-    if not save and (run.options.yes or not sys.stdin.isatty()):
-        run.progress("", f"next: --save-inventory writes {benefit}")
-    elif save or prompt_yes_no(f"Write {benefit}?"):
-        from overweave.cli.report.new_inventory import format_projects, format_short_inventory
-
-        try:
-            write_atomically(
-                path,
-                format_short_inventory(add_given_key(c, session.wanted), session.fleet, session.found)
-                + format_projects(sources, path.parent),
-            )
-        except OSError as e:
-            raise UsageError(
-                f"{path}: {e.strerror}", hint="`overweave init --to FILE` writes another file"
-            ) from e
-        run.progress("", f"wrote {path}; next: `overweave ps`")

@@ -62,6 +62,8 @@ def watch(c: FleetContext, options: Options = READING, since: str = "24h", once:
     same probes by itself. Takes no lock, changes nothing, and reconnects to hosts that come back. q or Ctrl-C
     ends it. Without a terminal it prints one line for each change.
 
+    Unlike Compose's watch, it follows no files.
+
     Example: overweave watch --since 12h
     """
     seconds = parse_since_option(since, datetime.now())

@@ -85,7 +85,7 @@ def perform_change(c: FleetContext, run: TaskRun, change: Change) -> Outcome:
     )
     outcome = run_change(run.session, change, operator, dry_run=run.options.dry_run)
     if run.skipped and not run.options.dry_run:
-        run.comebacks.update(_list_comebacks(c, run, outcome.planned))
+        run.comebacks.update(_list_comebacks(run, outcome.planned))
     return outcome
 
 
@@ -142,16 +142,13 @@ def _render_note(note: str) -> Text:
     return Text(f"warning: {note}", style="yellow")
 
 
-def _list_comebacks(c: FleetContext, run: TaskRun, planned: ChangePlan) -> dict[str, str]:
+def _list_comebacks(run: TaskRun, planned: ChangePlan) -> dict[str, str]:
     """Return the command that brings each skipped host back."""
-    hosts = ("-H", ",".join(c.host_names)) if c.host_names else ()
-    inventory = ("--inventory", run.options.inventory) if run.options.inventory else ()
     histories = {p.name: find_history(survey_project(run.session, p.name)) for p in planned.projects}
     updates = dict.fromkeys(advise_on_catching_up(name, history) for name, history in histories.items())
     skipped = run.skipped.names if run.skipped and updates else ()
     return dict.fromkeys(skipped, " && ".join(updates)) | {
-        host.name: shlex.join(("overweave", "add-host", host.name, *hosts, *inventory))
-        for host in planned.lost_hosts
+        host.name: shlex.join(("overweave", "add-host", host.name)) for host in planned.lost_hosts
     }
 
 

@@ -25,6 +25,7 @@ from overweave.core.wording import split_comma_list
 from . import messages
 from .inventory_file import STDIN, VAGRANT_PREFIX
 from .options import HELP, PROOF_REPORT_HELP, VERBOSITY, Options, Verbosity
+from .printed_commands import LOGIN_FLAGS, keep_options
 from .sections import Section as Section
 from .signals import install_interrupt_handlers
 
@@ -47,11 +48,16 @@ class FleetContext(Context):
 class FleetCall(Call):
     """An Invoke task call that runs once for all hosts, with a `FleetContext`, instead of once per host."""
 
-    def __init__(self, *args: Any, attributes: dict[str, Any], **kwargs: Any) -> None:
+    def __init__(
+        self, *args: Any, attributes: dict[str, Any], global_options: dict[str, Any], **kwargs: Any
+    ) -> None:
         super().__init__(*args, **kwargs)
-        self.attributes = attributes
+        self.attributes, self.global_options = attributes, global_options
 
     def make_context(self, config: fabric.Config) -> FleetContext:
+        # Invoke asks for the context just before it runs the task.
+        given = {name.replace("_", "-"): value for name, value in self.kwargs.items()}
+        keep_options(given | self.global_options, self.task.name)
         return FleetContext(config, **self.attributes)
 
 
@@ -134,6 +140,9 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
         help_words = dict(self.help)
         own: list[Argument] = super().get_arguments(ignore_unknown_help)
         self.help = help_words
+        if not any("y" in argument.names for argument in own):
+            for argument in (argument for argument in own if argument.names == ("yes",)):
+                argument.names = ("yes", "y")
         takes_inventory = any(arg.name == "inventory" for arg in own)
         return own + [
             # Invoke refuses an alias that equals the name.
@@ -276,7 +285,9 @@ class FleetExecutor(Executor):  # type: ignore[misc]
                     "own_ssh_config": bool(self.core[0].args["ssh-config"].value),
                 }
                 expanded += self.expand_calls(call.pre, False) if call.pre else ()
-                expanded.append(call.clone(into=FleetCall, with_={"attributes": attributes}))
+                given = {name: self.core[0].args[name].value for name in ("hosts", *LOGIN_FLAGS)}
+                added = {"attributes": attributes, "global_options": given}
+                expanded.append(call.clone(into=FleetCall, with_=added))
                 expanded += self.expand_calls(call.post, False) if call.post else ()
             else:
                 expanded += super().expand_calls([call], apply_hosts)
@@ -298,6 +309,8 @@ class FleetExecutor(Executor):  # type: ignore[misc]
         except KeyboardInterrupt as e:
             message = _format_with_notes("overweave: interrupted", e)
             raise Exit(message=message, code=Interrupted.exit_code) from None
+        finally:
+            keep_options({})
 
 
 def _format_with_notes(message: str, error: BaseException) -> str:

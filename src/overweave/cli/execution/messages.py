@@ -11,7 +11,8 @@ from overweave.core.errors import FleetError, OverweaveError
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_text
 
-QUOTED = re.compile(r"`[^`]*`")
+from .printed_commands import QUOTED, complete_commands
+
 BARE_COMMAND = re.compile(r" --?\w| \| | && ")
 SOURCE_PORT = re.compile(r":\d+(?=->)")
 """Docker's errors name the random port of a connection, as in ``127.0.0.1:45947->127.0.0.1:53``."""
@@ -35,11 +36,11 @@ def describe_error(error: OverweaveError) -> str:
 
 
 def format_for_stderr(message: str) -> str:
-    """Prepare an error or a prompt for stderr: sanitise it, and wrap it on a terminal.
+    """Prepare an error or a prompt for stderr: complete its commands, sanitise it, and wrap it on a terminal.
 
     It needs sanitising because much of it may be untrusted output from hosts.
     """
-    safe = to_safe_text(message)
+    safe = to_safe_text(complete_commands(message))
     if not sys.stderr.isatty():
         return safe
     return "\n".join(wrap_line(line, shutil.get_terminal_size().columns) for line in safe.split("\n"))

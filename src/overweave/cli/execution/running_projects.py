@@ -6,7 +6,7 @@ import contextlib
 import os
 import signal
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from invoke.exceptions import Exit
 
@@ -59,13 +59,23 @@ def find_projects(
             require_readable(key, states)
     known = sorted({row.service for row in list_rows(projects)})
     for service in (service for service in services if service not in known):
-        raise UsageError(
-            f"there is no service {service!r}",
-            hint=f"take one of {join_first_items(known, 30)}"
-            if known
-            else "`overweave up` starts the project",
-        )
+        raise _make_unknown_service_error(service, known, list_rows(found), projects)
     return projects
+
+
+def _make_unknown_service_error(
+    service: str, known: Sequence[str], rows: Sequence[Row], chosen: Collection[str]
+) -> UsageError:
+    """Return the error for a service that the ``chosen`` projects lack. ``rows`` has all projects."""
+    if owners := sorted({row.project for row in rows if row.service == service}):
+        options = " or ".join(f"`-p {owner}`" for owner in owners)
+        place = f" in {', '.join(chosen)}" if chosen else ""
+        return UsageError(
+            f"there is no service {service!r}{place}, but in {' and '.join(owners)}",
+            hint=f"choose that project with {options}",
+        )
+    hint = f"take one of {join_first_items(known, 30)}" if known else "`overweave up` starts the project"
+    return UsageError(f"there is no service {service!r}", hint=hint)
 
 
 def warn_of_silent_hosts(run: TaskRun) -> None:

@@ -9,6 +9,7 @@ class Section(StrEnum):
     """The headings of ``--list``, in their order."""
 
     START = "Start here"
+    PROJECTS = "Compose projects"
     INSPECT = "See what is there"
     CHANGE = "Change the overlay"
     TUNNEL = "Encrypted tunnel"

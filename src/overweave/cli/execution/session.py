@@ -9,6 +9,7 @@ import socket
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from secrets import token_hex
@@ -33,7 +34,7 @@ from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import find_unresponsive_hosts
 from overweave.core.protocols import CallRecord
 
-from . import messages, output_files
+from . import messages, output_files, printed_commands
 from .executor import FleetContext
 from .fleet import load_fleet
 from .inventory_file import VAGRANT_PREFIX
@@ -128,7 +129,20 @@ def load_task_fleet(c: FleetContext, inventory: str | None, progress: Progress, 
     if inventory and inventory.startswith(VAGRANT_PREFIX):
         progress("", "asking Vagrant for its machines")
     # If the user gives an ssh configuration, host1 in it must not be taken for host1 of a lab.
-    return load_fleet(c.host_names, inventory, may_be_lab=not c.own_ssh_config, **changes)
+    fleet = load_fleet(c.host_names, inventory, may_be_lab=not c.own_ssh_config, **changes)
+    printed_commands.RUN.list_projects = partial(_list_project_names, fleet)
+    return fleet
+
+
+def _list_project_names(fleet: Fleet, file: str, env_files: list[str] | None) -> list[str]:
+    """Return the projects that these values of --compose and --env-file mean; none if they can't be read."""
+    # Imported late: few runs print a command for a project.
+    from .projects import Selection
+
+    try:
+        return Selection([file] if file else None, "", env_files).list_names(fleet)
+    except (OverweaveError, OSError):
+        return []
 
 
 @contextlib.contextmanager

@@ -50,6 +50,8 @@ PLAIN_SCALAR = re.compile(
     r"\d+(\.\d+){3}|"
     r"[A-Za-z][A-Za-z0-9_.-]*|/[A-Za-z0-9_./-]*|[a-z0-9][\w.-]*(/[\w.-]+)+(:[\w.-]+)?|[a-z]+:[\w.-]+"
 )
+PROJECT_LIST = re.compile(r"^compose:.*\n(?:(?:(?:#.*|\r?)\n)*[ -].*\n)*", re.MULTILINE)
+"""The key ``compose`` with its entries, without the comments that follow them."""
 YAML_KEYWORDS = {"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
 """Words that YAML does not read as text."""
 
@@ -335,7 +337,23 @@ def _find_non_default_fields(settings: BackupSchedule | Swarm) -> dict[str, obje
 
 def format_projects(sources: Iterable[ComposeSource], folder: Path) -> str:
     """Return the key ``compose`` for an inventory in this folder."""
-    lines = ["", "compose:"]
+    return "\n".join(("", "compose:", *_format_project_entries(sources, folder), ""))
+
+
+def insert_projects(text: str, sources: Iterable[ComposeSource], folder: Path) -> str:
+    """Return an inventory's text with further projects at the end of its list. That suits YAML's usual
+    style, so the caller must read the result."""
+    newline = "\r\n" if "\r\n" in text else "\n"
+    text += "" if text.endswith("\n") else newline
+    if not (found := PROJECT_LIST.search(text)):
+        return text + format_projects(sources, folder).replace("\n", newline)
+    indent = first[1] if (first := re.search(r"^( *)- ", found[0], re.MULTILINE)) else "  "
+    lines = (f"{indent}{line[2:]}{newline}" for line in _format_project_entries(sources, folder))
+    return text[: found.end()] + "".join(lines) + text[found.end() :]
+
+
+def _format_project_entries(sources: Iterable[ComposeSource], folder: Path) -> list[str]:
+    lines = []
     for source in sources:
         file, *overrides = (
             format_yaml_value(os.path.relpath(path, folder)) for path in (source.file, *source.overrides)
@@ -347,6 +365,8 @@ def format_projects(sources: Iterable[ComposeSource], folder: Path) -> str:
         for key, values in (
             ("env_files", list(env_files)),
             ("profiles", list(map(format_yaml_value, source.profiles))),
+            ("fleet_socket", list(map(format_yaml_value, source.fleet_socket or ()))),
+            ("separate_data", list(map(format_yaml_value, source.separate_data))),
         ):
             lines += [f"    {key}: [{', '.join(values)}]"] if values else []
-    return "\n".join(lines) + "\n"
+    return lines

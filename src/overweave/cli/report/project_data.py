@@ -43,7 +43,7 @@ def _name_data(row: DataRow) -> str:
 
 def render_data(rows: Sequence[DataRow]) -> RenderableType:
     if not rows:
-        return Text("no data: no project that `overweave up` has started has a volume or a writable path")
+        return Text("no data: no project that `up` has started has a volume or a writable path")
     has_several = len({row.project for row in rows}) > 1
     table = create_plain_table("service", "host", "data", "size", "state", overflow="fold")
     for row in rows:

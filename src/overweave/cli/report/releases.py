@@ -71,9 +71,7 @@ def render_releases(histories: Mapping[str, History], unusable: Unusable) -> Ren
         if found["releases"]
         for part in _render_project(name, found, unusable[name])
     ]
-    return (
-        Group(*parts) if parts else Text("no releases: each `overweave up` that changes a service makes one")
-    )
+    return Group(*parts) if parts else Text("no releases: each `up` that changes a service makes one")
 
 
 def releases_to_json(histories: Mapping[str, History], unusable: Unusable) -> list[JsonObject]:

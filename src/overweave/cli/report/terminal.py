@@ -5,8 +5,10 @@ from __future__ import annotations
 
 import io
 import os
+import re
 import sys
-from collections.abc import Iterable
+import textwrap
+from collections.abc import Iterable, Iterator
 from contextvars import ContextVar
 from typing import Any, TextIO
 
@@ -17,6 +19,7 @@ from rich.table import Table
 from rich.text import Text
 
 from overweave.cli.execution.options import VERBOSITY, Verbosity
+from overweave.cli.execution.printed_commands import COMMAND, QUOTED, complete_commands, list_insertions
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_text
 from overweave.core.protocols import Progress
@@ -42,10 +45,16 @@ class SafeConsole(Console):
         super().__init__(highlight=False, markup=False, emoji=False, **kwargs)
 
     def print(self, *objects: Any, **more: Any) -> None:
-        super().print(*(map(_indent_wrapped_part, objects) if self.is_terminal else objects), **more)
+        super().print(
+            *(map(_indent_wrapped_part, objects) if self.is_terminal else objects), crop=False, **more
+        )
 
     def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
-        """Render as Rich does, but sanitise the text."""
+        """Render as Rich does, but complete the commands, and sanitise the text."""
+        if isinstance(renderable, Text):
+            renderable = _complete_commands(renderable)
+        elif isinstance(renderable, str):
+            renderable = complete_commands(renderable)
         for segment in super().render(renderable, options):
             if segment.control:
                 yield segment
@@ -99,6 +108,9 @@ class HangingLine:
     indent: int
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        if COMMAND.search(self.line.plain):
+            yield from _wrap_around_commands(_complete_commands(self.line), options.max_width, self.indent)
+            return
         first, *rest = self.line.wrap(console, options.max_width)
         first.rstrip()
         yield first
@@ -107,6 +119,34 @@ class HangingLine:
             for line in remainder.wrap(console, max(options.max_width - self.indent, 1)):
                 line.rstrip()
                 yield Text(" " * self.indent) + line
+
+
+def _complete_commands(line: Text) -> Text:
+    for position, words in reversed(list_insertions(line.plain)):
+        spans = [
+            span._replace(
+                start=span.start + len(words) * (span.start >= position),
+                end=span.end + len(words) * (span.end >= position),
+            )
+            for span in line.spans
+        ]
+        line = line.copy()
+        line.plain, line.spans = f"{line.plain[:position]}{words}{line.plain[position:]}", spans
+    return line
+
+
+def _wrap_around_commands(line: Text, width: int, indent: int) -> Iterator[Text]:
+    """Wrap a line, and leave a command that is too long to the terminal, so that it can be copied."""
+    joined = QUOTED.sub(lambda command: command[0].replace(" ", "\0"), re.sub(r"\s", " ", line.plain))
+    margin, start = " " * indent, 0
+    pieces = textwrap.wrap(
+        joined, width, subsequent_indent=margin, break_long_words=False, break_on_hyphens=False
+    )
+    for number, piece in enumerate(pieces):
+        words = piece.removeprefix(margin) if number else piece
+        start = joined.index(words, start)
+        shown = Text(margin if number else "", overflow="ignore", no_wrap=True)
+        yield shown.append_text(line[start : (start := start + len(words))])
 
 
 def apply_hanging_indent(parts: Iterable[RenderableType]) -> Group:

@@ -9,36 +9,20 @@ import json
 import zlib
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Any
 
 from invoke.collection import Collection
 from invoke.parser.argument import Argument
 from invoke.tasks import Task
 
 from overweave.cli.execution.sections import Section
-from overweave.core.grouping import group_by_key
 
+from .entries import CatalogueEntry, read_entries
 from .find_runbooks import read_source
 
-CATALOGUE_FILE = Path(__file__).with_name("tasks.jsonl")
 OPTIONS_FILE = Path(__file__).with_name("options.jsonl")
 ARGUMENT_TYPES: dict[str, Any] = {kind.__name__: kind for kind in (str, int, float, bool, list)}
 ARGUMENT_FIELDS = ("names", "default", "help", "positional", "optional", "incrementable", "attr_name")
-
-
-class CatalogueEntry(TypedDict):
-    """One task's help and options, as stored in tasks.jsonl so that listing tasks needs no imports.
-
-    ``part`` says where the task is defined: a module's name, or a runbook script's key from
-    `compute_runbook_key`.
-    """
-
-    name: str
-    part: str
-    section: str
-    featured: int
-    doc: str
-    arguments: list[dict[str, Any]]
 
 
 class LazyTask(Task[Any]):
@@ -95,14 +79,6 @@ def compute_runbook_key(runbook: Path) -> str:
     The CRC keeps an edited script from matching its stored entry, whose help may be out of date.
     """
     return f"{runbook.name} {zlib.crc32(read_source(runbook)):08x}"
-
-
-def read_entries() -> dict[str, list[CatalogueEntry]]:
-    """Read the pre-generated task descriptions from tasks.jsonl, grouped by the module or runbook that
-    defines them."""
-    return group_by_key(
-        (entry["part"], entry) for entry in map(json.loads, CATALOGUE_FILE.read_bytes().splitlines())
-    )
 
 
 def list_tasks_by_module() -> dict[str, list[str]]:

@@ -11,9 +11,9 @@ from pathlib import Path
 from invoke.collection import Collection
 
 from . import catalogue, find_runbooks
+from .entries import CATALOGUE_FILE, LAB, RUNBOOK, read_entries
 from .habits import HELP_FLAGS, SHORT_NAMES
 
-LAB, RUNBOOK = "lab", "runbook"
 LAB_HELP = "Tasks of the lab: real hosts on this machine, to try, test and break things."
 LIST_FLAGS = ("--list", "-l")
 
@@ -29,7 +29,7 @@ def collect(folder: Path, words: Sequence[str] | None = None) -> Collection:
     only the modules of the tasks that it runs are imported. The other tasks are placeholders from
     tasks.jsonl.
     """
-    entries_by_part = catalogue.read_entries()
+    entries_by_part = read_entries()
     words = words and [SHORT_NAMES.get(word, word) for word in words]
     named = set(words or ())
     runnable = _find_candidate_task_names(words or ())
@@ -112,5 +112,5 @@ def _import_module_tasks(module: str) -> Collection:
 
 
 if __name__ == "__main__":
-    catalogue.CATALOGUE_FILE.write_text(generate_catalogue())
+    CATALOGUE_FILE.write_text(generate_catalogue())
     catalogue.OPTIONS_FILE.write_text(catalogue.format_fabric_options())

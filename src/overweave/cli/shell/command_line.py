@@ -22,15 +22,16 @@ from invoke.terminals import pty_size
 
 from overweave import __version__
 from overweave.cli import cache_bytecode
-from overweave.cli.execution import messages
+from overweave.cli.execution import messages, printed_commands
 from overweave.cli.execution.sections import Section
 from overweave.core.errors import UsageError
 
-from . import completion, habits, help, typos
-from .collection import RUNBOOK, collect, merge_tasks
+from . import completion, habits, help, pointers, typos
+from .collection import collect, merge_tasks
+from .entries import RUNBOOK
 from .leading_options import LeadingOptions, split_leading_options
 
-TAGLINE = "Overweave: one network for containers on many Docker hosts, tested pair by pair."
+TAGLINE = "Overweave: Compose projects and one tested network across plain Docker hosts."
 SUDO_PROMPT_OPTION = "prompt-for-sudo-password"
 CORE_HELP = {
     "config": "A configuration of Fabric. After -f, a Compose file also works, as in Compose.",
@@ -52,6 +53,8 @@ class CommandLine(Program):
     """The parsed global options, to which `parse_tasks` adds the ``command`` after ``--``."""
     adds_tasks = False
     """Whether our tasks join those of the fabfile."""
+    typed: Sequence[str] = ()
+    """The words of the command line, before any was taken out."""
 
     def core_args(self) -> list[Argument]:
         """Return Fabric's global options, with some help texts replaced by Overweave's."""
@@ -116,8 +119,9 @@ class CommandLine(Program):
         if needed := help.list_argument_rows(task):
             print("Arguments:")
             self.print_columns(needed)
-        print("Options:")
-        self.print_columns(help.list_option_rows(task))
+        for title, rows in help.group_option_rows(task).items():
+            print(f"{title}:")
+            self.print_columns(rows)
         print(f"`{self.binary} help options` lists the global options, such as -H HOSTS and -i KEY.")
 
     def create_config(self) -> None:
@@ -136,6 +140,7 @@ class CommandLine(Program):
                 super().update_config()
         if asks:
             self.config.sudo.password = password
+            self.args[SUDO_PROMPT_OPTION].set_value(True, cast=False)
 
     def parse_core(self, argv: list[str] | None) -> None:
         """Parse the global options, with readable errors, and turn Python's bytecode cache back on."""
@@ -149,6 +154,7 @@ class CommandLine(Program):
             # With `auto_dash_names: false`, users type our tasks with underscores.
             words = [word.replace("_", "-") for word in self.argv[1:]]
             merge_tasks(collect(Path(self.collection.loaded_from), words), self.collection)
+        self.typed = self.argv[1:]
         tasks, plain = self._list_task_words(), self._list_plain_tasks()
         leading = self._take_leading_options(tasks, plain)
         self.core.command = _extract_shell_command(self.argv)
@@ -208,7 +214,9 @@ class CommandLine(Program):
             translated, command = habits.translate_compose_words(
                 words[index:], _list_value_flags((*self.core_args(), *own))
             )
-        if words[index] in habits.COMMAND_TASKS:
+        for note in pointers.explain_other_meanings(words[index], translated):
+            print(self._format_before_parsing(note), file=sys.stderr)
+        if words[index] in printed_commands.COMMAND_TASKS:
             rest = self.argv[self.argv.index("--") :] if "--" in self.argv else []
             self.core.command = shlex.join([*command, *rest] if command else rest[1:])
         return [*words[:index], *translated]
@@ -281,7 +289,15 @@ class CommandLine(Program):
             error = typos.explain_invalid_number(e, self.argv, self.binary)
         else:
             return
-        raise _make_usage_exit(error) from None
+        raise Exit(self._format_before_parsing(f"overweave: {error}"), error.exit_code) from None
+
+    def _format_before_parsing(self, message: str) -> str:
+        """Prepare a message for stderr while only the typed words tell which options its commands need."""
+        printed_commands.keep_typed_options(self.typed or self.argv[1:])
+        try:
+            return messages.format_for_stderr(message)
+        finally:
+            printed_commands.keep_options({})
 
 
 def _list_value_flags(arguments: Iterable[Argument]) -> set[str]:

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import os
+import re
+import shlex
 from collections.abc import Collection, Container, Iterator, Sequence
 from itertools import takewhile
 
+from overweave.cli.execution.printed_commands import COMMAND_TASKS
 from overweave.core.errors import UsageError
 from overweave.core.names import ALL_SERVICES
 
+from . import pointers
+
 HELP_FLAGS = ("-h", "--help")
-OUTPUT_FLAGS = ("-q", "--quiet", "-v", "--verbose", "--no-color")
+OUTPUT_FLAGS = ("-q", "--quiet", "-v", "--verbose", "--no-color", "--dry-run", "-y", "--yes")
+"""The options of tasks that may also stand before the task."""
 SHORT_NAMES = {name: f"{name}-overlay" for name in ("deploy", "destroy", "validate", "plan")}
 JSON_FLAG = "--json"
 MOVE_FLAG = "--move-data"
@@ -20,27 +26,29 @@ SSH_FLAGS = ("-H", "-i", "-S")
 
 
 COMMAND_FLAGS = {
-    **dict.fromkeys(("-it", "-ti", "-t"), ""),
-    "-T": "--no-tty",
+    **dict.fromkeys(("-it", "-ti", "-t", "--interactive", "--tty"), ""),
+    **dict.fromkeys(("-T", "-iT", "-Ti", "--no-TTY"), "--no-tty"),
     "-u": "--user",
     "-w": "--workdir",
     "-e": "--env",
 }
+FILE_FLAG = {"-f": "--compose"}
+WAIT_FLAGS = FILE_FLAG | {"--wait": "", "--wait-timeout": "--timeout"}
+QUIET_FLAGS = dict.fromkeys(("--quiet-pull", "--quiet-build"), "")
 COMPOSE_FLAGS = {
-    "up": {"-d": "", "--detach": "", "--wait": "", "-f": "--compose"},
-    "ps": {"-a": "", "--all": "", "-f": "--compose"},
+    "up": WAIT_FLAGS | QUIET_FLAGS | dict.fromkeys(("-d", "--detach", "--no-log-prefix", "--timestamps"), ""),
+    "ps": FILE_FLAG | dict.fromkeys(("-a", "--all", "--no-trunc", "--orphans"), ""),
     "logs": {"-f": "--follow", "-n": "--tail", "-t": "--timestamps"},
     "exec": COMMAND_FLAGS,
-    "run": COMMAND_FLAGS | {"--rm": "", "--no-deps": ""},
+    "run": COMMAND_FLAGS | QUIET_FLAGS | dict.fromkeys(("--rm", "--no-deps"), ""),
     "cp": {"-a": "--archive", "-L": "--follow-link", "--all": ""},
-    **{
-        task: {"-f": "--compose"}
-        for task in ("down", "data", "releases", "rollback", "start", "stop", "restart")
-    },
+    "down": FILE_FLAG | {"--remove-orphans": ""},
+    "start": WAIT_FLAGS,
+    **dict.fromkeys(("data", "releases", "rollback", "stop", "restart"), FILE_FLAG),
 }
 """Compose's options by task, with ours for them; "" for what the task does anyway."""
 PROJECT_FLAGS = {"-p": "--project", "--project-name": "--project", "--file": "--compose"}
-COMMAND_TASKS = ("exec", "run")
+PORT_MAPPING = re.compile(r"[\d.:-]*:[\d-]+(/\w+)?")
 PULL_WORDS = (["always"], ["missing"], ["never"], ["policy"])
 
 
@@ -67,6 +75,11 @@ def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -
             and not (rest and os.path.isfile(os.path.expanduser(rest[0])))
         ):
             continue  # It is Docker's --interactive, and names no ssh key.
+        if (task, word) == ("run", "-p") and rest and PORT_MAPPING.fullmatch(rest[0]):
+            raise UsageError(
+                "here, -p names the project, and publishes no port",
+                hint=pointers.find_option_advice(task, "--publish"),
+            )
         if task == "up" and (word.startswith("--pull=") or (word == "--pull" and rest[:1] in PULL_WORDS)):
             translated += _translate_pull(word.partition("=")[2] or rest.pop(0))
         elif word.startswith("-") and (task, word) != ("cp", "-"):
@@ -78,8 +91,10 @@ def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -
             else:
                 translated += [flag, rest.pop(0)] if has_value else filter(None, [flag])
         elif task in ("down", "releases"):
+            stop = f"; `overweave stop {shlex.quote(word)}` stops a service" if task == "down" else ""
             raise UsageError(
-                f"{task} takes whole projects, and no {word!r}", hint="choose one with --project or --compose"
+                f"{task} takes whole projects, and no {word!r}",
+                hint=f"choose one with --project or --compose{stop}",
             )
         elif task == "cp":
             translated.append(f"--{'target' if has_service else 'source'}={word}")

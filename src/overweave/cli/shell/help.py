@@ -7,13 +7,26 @@ from collections.abc import Iterable, Iterator
 
 from invoke.collection import Collection
 from invoke.parser.argument import Argument
-from invoke.parser.context import ParserContext
+from invoke.parser.context import ParserContext, to_flag
 
 from overweave.cli.execution.sections import Section
 
 SECTION_BY_PREFIX = {"runbook": Section.RUNBOOKS, "lab": Section.LAB}
 EXAMPLE_PREFIX = "Example: "
 VALUE_PLACEHOLDERS = {int: "=INT", float: "=NUMBER", bool: ""}
+MAX_UNGROUPED_OPTIONS = 18
+OPTION_GROUPS = {
+    "The project": "compose project env-file profile service no-deps",
+    "Where services run": "place fleet-socket",
+    "Images": "pull build no-build build-on",
+    "The update": "force-recreate remove-orphans timeout drain watch-for keep-releases",
+    "Data and mounted files": "move-data use-data start-empty leave-data replace-files delete-files",
+    "The network": "backend network subnet mtu mode ipv6 encrypt replace-network monitor no-monitor",
+    "The hosts": "inventory save-inventory vagrant accept-new-host-keys install-docker open-firewall "
+    "skip-unreachable wait-lock",
+    "Questions and output": "dry-run yes json junit prometheus html timeline quiet verbose no-color",
+}
+"""The headings in a long list of options. A task's other options come first."""
 Rows = list[tuple[str, str]]
 
 
@@ -47,12 +60,21 @@ def list_argument_rows(task: ParserContext) -> Rows:
     return [(arg.names[0].upper(), arg.help or "") for arg in task.positional_args]
 
 
-def list_option_rows(task: ParserContext) -> Rows:
-    """Return (usage, help text) for each option of a task, sorted by name."""
-    named: list[Argument] = [arg for arg in task.args.values() if not arg.positional]
-    return sorted(
-        (f"--{arg.names[0]}{VALUE_PLACEHOLDERS.get(arg.kind, '=STRING')}", arg.help or "") for arg in named
-    )
+def group_option_rows(task: ParserContext) -> dict[str, Rows]:
+    """Return (usage, help text) for each option of a task, under headings. A short list has only one, and is
+    sorted by name."""
+    rows = {arg.names[0]: _format_option_row(arg) for arg in task.args.values() if not arg.positional}
+    groups = {
+        title: [rows.pop(name) for name in names.split() if name in rows]
+        for title, names in (OPTION_GROUPS if len(rows) > MAX_UNGROUPED_OPTIONS else {}).items()
+    }
+    return {title: its for title, its in ({"Options": sorted(rows.values())} | groups).items() if its}
+
+
+def _format_option_row(option: Argument) -> tuple[str, str]:
+    name, *aliases = option.names
+    words = "; also ".join(filter(None, (option.help, *map(to_flag, aliases))))
+    return f"--{name}{VALUE_PLACEHOLDERS.get(option.kind, '=STRING')}", words
 
 
 def wrap_docstring(docstring: str, width: int, indent: str) -> Iterator[str]:

@@ -13,7 +13,7 @@ from invoke.parser.context import ParserContext
 
 from overweave.core.errors import UsageError
 
-from .collection import RUNBOOK
+from .entries import RUNBOOK
 from .habits import COMPOSE_FLAGS, SHORT_NAMES
 
 OPTION_BY_FLAG = {

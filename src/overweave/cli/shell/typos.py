@@ -13,7 +13,8 @@ from invoke.parser.context import ParserContext
 from overweave.core.errors import UsageError
 from overweave.core.printable import to_safe_line
 
-from . import help
+from . import help, pointers
+from .entries import RUNBOOK
 
 UNKNOWN_WORD_ERROR = re.compile(r"No idea what '(.*)' is!", re.DOTALL)
 """What Invoke says about a word that is neither a task nor an option."""
@@ -40,12 +41,14 @@ def explain_parse_error(
     if not word.startswith("-"):
         return UsageError(
             f"there is no task '{word}'",
-            hint=_format_did_you_mean(word, tasks, f"`{program} --list` shows all tasks"),
+            hint=pointers.COMMANDS.get(word)
+            or _format_did_you_mean(word, tasks, f"`{program} --list` shows all tasks"),
         )
     options = context.flag_names() if context is not None and task else program_options
     return UsageError(
         f"{task or program} has no option '{word}'",
-        hint=_format_did_you_mean(word, options, f"{help_command} shows all options"),
+        hint=pointers.find_option_advice(task or "", word)
+        or _format_did_you_mean(word, options, f"{help_command} shows all options"),
     )
 
 
@@ -72,10 +75,13 @@ def explain_unreadable_config(error: Exception) -> UsageError:
 
 
 def find_nearest_names(word: str, names: Iterable[str]) -> list[str]:
-    """Return the names that begin with the word, or else the most similar name."""
+    """Return the names that begin with the word, or else the most similar name. A runbook also counts
+    without its prefix."""
     known = sorted(names)
     longer = [name for name in known if name.startswith(word)]
-    return longer[:MAX_SUGGESTIONS] or difflib.get_close_matches(word, known, n=1, cutoff=MIN_SIMILARITY)
+    spellings = {name.removeprefix(f"{RUNBOOK}."): name for name in known} | {name: name for name in known}
+    similar = difflib.get_close_matches(word, spellings, n=1, cutoff=MIN_SIMILARITY)
+    return longer[:MAX_SUGGESTIONS] or [spellings[name] for name in similar]
 
 
 def _reword_parser_message(

@@ -31,7 +31,7 @@ class Bench:
         """
         if len(session.fleet.hosts) < 2:
             raise UsageError(
-                "a benchmark needs two hosts", hint="as in overweave bench-overlay -H host1,host2"
+                "a benchmark needs two hosts", hint="as in `overweave bench-overlay -H host1,host2`"
             )
         self._session, self._wanted, self._facts = session, wanted, gather_facts(session)
         self._advertise = require_advertise_addresses(self._facts)

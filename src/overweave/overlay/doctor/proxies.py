@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from shlex import quote
 
-from overweave.agent.model.policy import SERVICE_LABEL
+from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.records import SWARM_TASK_LABEL
 from overweave.agent.model.shared_containers import API_SOCKET, identify_service, is_started_by_up
 from overweave.core.findings import Finding, error, warning
@@ -85,15 +85,14 @@ def _can_see(proxy: Located, other: Located) -> bool:
 
 
 def _warn_of_local_socket(host: str, proxy: Container, missed: list[str]) -> Finding:
-    service = to_safe_line(proxy.labels.get(SERVICE_LABEL, ""))
+    project, service = (to_safe_line(proxy.labels.get(key, "")) for key in (PROJECT_LABEL, SERVICE_LABEL))
     finding = warning(
         "proxy.socket",
         f"{to_safe_line(proxy.name)} has Docker's own socket, and does not see the labels of "
         f"{abbreviate_names(missed)}",
         matters="a proxy answers 404 for them",
-        fix=f"`overweave up --fleet-socket {quote(service)}`, or `fleet_socket: [{service}]` for its "
-        "project in "
-        "the inventory"
+        fix=f"`overweave up -p {quote(project)} --fleet-socket {quote(service)}`, or "
+        f"`fleet_socket: [{service}]` for its project in the inventory"
         if service
         else f"deploy `monitor: {{fleet_socket: true}}`, and mount {API_SOCKET} in place of that socket",
         host=host,

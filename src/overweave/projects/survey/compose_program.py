@@ -100,7 +100,7 @@ def check_compose(found: Mapping[str, HostCompose], severity: Severity, *, insta
         severity.finding(
             "engine.compose",
             f"its Compose {compose.version} is too old" if compose.version else "it has no `docker compose`",
-            matters=f"`overweave up` needs {'.'.join(map(str, MIN_VERSION))} or later",
+            matters=f"`up` needs {'.'.join(map(str, MIN_VERSION))} or later",
             fix="`overweave up --install-docker` installs the distribution's. Where that is too old, as on "
             "Debian 12, install docker-compose-plugin from Docker's repository",
             host=host,

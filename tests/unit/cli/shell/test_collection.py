@@ -15,12 +15,13 @@ from tests.unit.cli.execution.test_options import CONTEXT
 from overweave.cli import runbook
 from overweave.cli.shell import catalogue
 from overweave.cli.shell.collection import collect, generate_catalogue
+from overweave.cli.shell.entries import CATALOGUE_FILE, read_entries
 
 ROOT = Path(__file__).parents[4]
 
 
 def test_task_catalogue_is_up_to_date():
-    is_fresh = catalogue.CATALOGUE_FILE.read_text() == generate_catalogue()
+    is_fresh = CATALOGUE_FILE.read_text() == generate_catalogue()
     assert is_fresh, "run `python -m overweave.cli.shell.collection`"
 
 
@@ -43,8 +44,8 @@ def test_calling_lazy_loading_task_stub_runs_real_task(capsys):
 def test_edited_runbook_file_no_longer_matches_cached_task_metadata(tmp_path):
     ours, edited = ROOT / "playbooks/add_host.py", tmp_path / "add_host.py"
     edited.write_text(ours.read_text().replace("Prove", "Check"))
-    assert catalogue.compute_runbook_key(ours) in catalogue.read_entries()
-    assert catalogue.compute_runbook_key(edited) not in catalogue.read_entries()
+    assert catalogue.compute_runbook_key(ours) in read_entries()
+    assert catalogue.compute_runbook_key(edited) not in read_entries()
 
 
 def test_runbook_module_exports_only_declared_names():

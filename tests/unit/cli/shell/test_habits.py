@@ -8,7 +8,7 @@ from pathlib import Path
 
 import fabric
 import pytest
-from tests.unit.cli.shell.test_mistakes import make_stock_fab, run_cli
+from tests.unit.cli.shell.test_mistakes import make_stock_fab, parse_line, run_cli
 
 from overweave.cli.execution import messages
 from overweave.cli.execution.executor import Section
@@ -74,6 +74,82 @@ def test_help_lists_getting_started_tasks_first_and_puts_every_task_in_a_section
     assert sections[Section.START][:3] == ["up", "check", "deploy-overlay"]
     assert Section.OTHERS not in sections
     assert sum(map(len, sections.values())) == len(tasks.task_names)
+
+
+def test_first_screen_says_compose_and_has_the_daily_commands():
+    lines = run_cli()[1].splitlines()
+    assert "Compose" in lines[0]
+    assert {"rollback", "exec"} <= {line.split()[0] for line in lines if line}
+    assert (len(lines) <= 24, max(map(len, lines)) <= 80) == (True, True)
+
+
+def test_tasks_for_projects_have_their_own_section():
+    tasks = collect(ROOT)
+    listed = help.group_tasks_by_section(tasks, tasks.task_names)[Section.PROJECTS]
+    assert {*listed} == {*habits.COMPOSE_FLAGS, "drain"} - {"up"}
+
+
+def test_each_option_of_up_stands_in_one_group():
+    (up,) = (context for context in collect(ROOT).to_contexts() if context.name == "up")
+    groups = help.group_option_rows(up)
+    assert [*groups] == [*help.OPTION_GROUPS]
+    assert sum(map(len, groups.values())) == len(up.args)
+
+
+@pytest.mark.parametrize("words", ["up -y", "-y up", "down -y", "rollback 3 -y", "deploy -y", "drain a -y"])
+def test_y_means_yes(words):
+    assert parse_line(words).tasks[0].as_kwargs["yes"] is True
+
+
+@pytest.mark.parametrize(
+    ("words", "option", "value"),
+    [
+        ("--dry-run up", "dry_run", True),
+        ("up -d --wait --wait-timeout 30 --quiet-pull", "timeout", 30),
+        ("exec --no-TTY db sh", "no_tty", True),
+        ("down --remove-orphans -v", "volumes", False),
+    ],
+)
+def test_flags_of_compose_become_ours(words, option, value):
+    assert parse_line(words).tasks[0].as_kwargs[option] == value
+
+
+@pytest.mark.parametrize(
+    ("words", "pointer"),
+    [
+        ("top", "`docker compose -p PROJECT top SERVICE`"),
+        ("-H a,b -p shop pull", "`overweave up --pull -H a,b -p shop`"),
+        ("scale web=3 -H a", "`overweave up --place SERVICE=HOST1,HOST2 -H a`"),
+        ("up --scale=web=3", "`overweave up --place SERVICE=HOST1,HOST2`"),
+        ("fail-over", "did you mean runbook.fail-over?"),
+        ("failover", "did you mean runbook.fail-over?"),
+        ("stop --timeout 5", "`stop_grace_period`"),
+        ("run -p 8080:80 web", "`overweave forward CONTAINER:PORT`"),
+        ("down web", "`overweave stop web`"),
+        ("--project-directory shop up", "-f takes the project's folder"),
+    ],
+)
+def test_what_only_compose_has_gets_a_pointer(words, pointer):
+    status, _, err = run_cli(*words.split())
+    assert (status, pointer in err.splitlines()[1]) == (2, True), err
+
+
+@pytest.mark.parametrize(
+    ("words", "note"),
+    [
+        ("down -v", "-v means --verbose; --volumes"),
+        ("run -v web sh", "-v means --verbose"),
+        ("ps -q", "-q means --quiet"),
+        ("stop -t 5", "-t means the time limit of ssh"),
+        ("up -v", ""),
+        ("run web ls -v", ""),
+        ("logs -t", ""),
+    ],
+)
+def test_flag_with_another_meaning_gets_one_line(words, note, capsys):
+    parse_line(words)
+    lines = capsys.readouterr().err.splitlines()
+    assert [line.startswith(f"note: here, {note}") for line in lines] == [True] * bool(note)
 
 
 def test_user_task_is_listed_in_others_section():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import contextvars
 import io
+import shlex
 from pathlib import Path
 
 import fabric
@@ -22,16 +23,31 @@ from overweave.cli.shell.collection import collect
 ROOT = Path(__file__).parents[4]
 
 
-def run_cli(*words, custom_program=None):
-    """Run a command line in this process, and return the exit code, stdout and stderr."""
-    program = custom_program or OverweaveProgram(
+def make_program(words=None):
+    return OverweaveProgram(
         name="overweave",
         binary="overweave",
         binary_names=["overweave"],
-        namespace=collect(ROOT),
+        namespace=collect(ROOT, words),
         executor_class=FleetExecutor,
         config_class=fabric.Config,
     )
+
+
+def parse_line(line):
+    """Return the program once it has parsed a command line. Raises `Exit` for a mistake."""
+    words = shlex.split(line)
+    program = make_program(words)
+    program.create_config()
+    program.parse_core(["overweave", *words])
+    program.parse_collection()
+    program.parse_tasks()
+    return program
+
+
+def run_cli(*words, custom_program=None):
+    """Run a command line in this process, and return the exit code, stdout and stderr."""
+    program = custom_program or make_program()
     out, err = io.StringIO(), io.StringIO()
     with (
         contextlib.redirect_stdout(out),
