@@ -283,6 +283,22 @@ def test_failed_restore_leaves_no_database_and_can_be_repeated(shop, command, te
     assert shop.list_databases()["b"] == ["again"]
 
 
+def test_fail_over_restores_the_files_of_a_service_that_exits_without_a_network(shop):
+    def exit_if_isolated(container):
+        if container.networks == ["none"] and not container.config.get("entrypoint"):
+            container.is_running, container.exit_code, container.log = False, 1, "no database\n"
+
+    shop.start().b.engine.on_start = exit_if_isolated
+    with pytest.raises(OverweaveError, match=r"(?s)exited with 3.*before that, service db has exited"):
+        shop.fail_over("cat > restored; exit 3")
+    assert shop.list_versions("db") == {"c": 1}
+    shop.fail_over()
+    assert shop.list_databases()["b"] == ["restored"]
+    assert [(c.networks, c.config.get("entrypoint")) for c in shop.b.engine.containers] == [
+        (["shop_default"], None)
+    ]
+
+
 def test_fail_over_may_take_a_drained_host(shop):
     shop.start().type("drain b")
     shop.fail_over()

@@ -26,6 +26,8 @@ ISOLATION = (
     *(f"{key}: !reset null" for key in ("networks", "ports", "links", "depends_on", "mac_address", "labels")),
 )
 """Without its labels, no proxy knows the container. It stays stopped after a power loss."""
+IDLENESS = ('entrypoint: [sh, -c, "while sleep 60; do :; done"]', "stop_signal: SIGKILL")
+"""Keeps a container open for the restore, in place of its program."""
 RESTORE_SCRIPT = """\
 sh -c "$1" 2>&1 > /dev/null
 status=$? unread=
@@ -47,9 +49,12 @@ def restore_backup(
     project.save_record()
     _remove_containers(project, service)
     try:
-        container = _start_isolated(project, service, seconds)
+        container, failed_start = _open_container(project, service, seconds)
         before = _fingerprint_data(container)
-        _feed_command(container["Id"], command, size)
+        try:
+            _feed_command(container["Id"], command, size)
+        except Failure as e:
+            raise (_add_failed_start(e, failed_start) if failed_start else e) from None
         grace = max(STOP_SECONDS, container["Config"].get("StopTimeout") or 0)
         run_program(f"{service} can't be stopped", "docker", "stop", f"-t={grace}", container["Id"])
         if before and before == _fingerprint_data(container):
@@ -68,17 +73,44 @@ def _remove_containers(project: HostProject, service: str, *options: str) -> Non
         run_program("the containers can't be removed", "docker", "rm", "--force", *options, *ids)
 
 
-def _start_isolated(project: HostProject, service: str, seconds: float) -> Any:
-    """Start one container of a service, and return its description once it serves."""
+def _open_container(project: HostProject, service: str, seconds: float) -> tuple[Any, Failure | None]:
+    """Return a running container of a service, and why the service's program does not run in it, if so.
+
+    A database must run to take its dump. An application can't without its database, and needn't for its
+    uploads.
+    """
+    container_id = _start_isolated(project, service)
+    try:
+        return _await_server(project, container_id, service, seconds), None
+    except Failure as e:
+        send_frame(NOTE, f"without a network, {e.args[0]}: the restore runs while its program does not")
+        container_id = _start_isolated(project, service, *IDLENESS)
+        return project.engine.get(f"/containers/{container_id}/json"), e
+
+
+def _add_failed_start(failure: Failure, start: Failure) -> Failure:
+    """Return the failure of a restore, with that of the service's start, which may be its cause."""
+    message, output, *_ = (*failure.args, "")
+    lines = (output, f"before that, {start.args[0]}", *start.args[1:2])
+    return Failure(message, "\n".join(filter(None, lines)), RETRY_HINT)
+
+
+def _start_isolated(project: HostProject, service: str, *settings: str) -> str:
+    """Start one container of a service, with these further lines of YAML, and return its ID."""
     command = ("docker", "compose", "up", "--no-build", "--pull=never", "--no-deps", "--detach")
-    with override_services(project, {service: ISOLATION}) as variables:
+    with override_services(project, {service: (*ISOLATION, *settings)}) as variables:
         run_program(
             f"Compose can't start {service}",
             *(*command, f"--scale={service}=1", "--", service),
             folder=project.record["folder"],
             variables=variables,
         )
-    (container_id,) = (entry["Id"] for entry in project.list_entries([service]))
+    (container_id,) = (str(entry["Id"]) for entry in project.list_entries([service]))
+    return container_id
+
+
+def _await_server(project: HostProject, container_id: str, service: str, seconds: float) -> Any:
+    """Return a container's description once it serves."""
     deadline, shown = time.monotonic() + seconds, time.monotonic()
     while True:
         await_container(project, container_id, service, Expectation(SERVER), deadline - time.monotonic())
