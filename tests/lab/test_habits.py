@@ -53,13 +53,13 @@ def test_first_start_behind_traefik_takes_one_up_for_each_project(bed):
     edge.write({"compose.yaml": edge_file})
     shop.write({"compose.yaml": shop_file.replace("image: traefik/whoami", SERVER)})
 
-    edge.type("up", *edge.hosts, "--fleet-socket", "proxy", "--dry-run").ok()
+    fix = find_command(edge.type("up", *edge.hosts, "--dry-run").ok(), "up -p edge --fleet-socket proxy")
     assert "proxy" not in bed.do("host1", "docker network ls")
-    first = edge.type("up", *edge.hosts, "--fleet-socket", "proxy").ok()
+    first = edge.type(*shlex.split(fix)[1:]).ok()
     second = shop.type("up", *shop.hosts, *shop.place(web=23)).ok()
     await_status(bed, "shop", 200)
     assert bed.do("host1", "docker network inspect -f '{{.Scope}}' proxy").strip() == "swarm"
-    assert "warning" not in first.err + second.err
+    assert "warning" not in (first.out + first.err + second.out + second.err).lower()
     with edge.expect_restarts():
         assert "nothing to do" in edge.type("up", *edge.hosts).ok().out
     assert "there is no service 'proxy' in shop, but in edge" in shop.type("logs", *shop.hosts, "proxy").said

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from shlex import quote
 
@@ -38,7 +38,7 @@ def check_proxies(live: Live, places: Places) -> Iterator[Fault]:
 
 def find_proxy_problems(containers: Sequence[Located]) -> Iterator[Finding]:
     """Report proxies that can't see the containers with their labels, and routers with several rules."""
-    programs = ((re.split("[:@]", c.image.rpartition("/")[2])[0], (host, c)) for host, c in containers)
+    programs = ((_name_program(c), (host, c)) for host, c in containers)
     for program, found in group_by_key(programs).items():
         if not (prefix := LABELS_BY_PROGRAM.get(program)):
             continue
@@ -58,6 +58,19 @@ def find_proxy_problems(containers: Sequence[Located]) -> Iterator[Finding]:
             if missed and proxy.socket != API_SOCKET:
                 yield _warn_of_local_socket(host, proxy, missed)
             yield from _find_router_conflicts(host, proxy, seen if program == "traefik" else ())
+
+
+def find_shortsighted_proxies(containers: Sequence[Located], shared: Collection[str]) -> Iterator[Finding]:
+    """Report the proxies that have Docker's own socket, and wait on a ``shared`` network for projects that
+    may come to any host."""
+    for host, proxy in {c.name: (host, c) for host, c in containers}.values():
+        is_proxy = _name_program(proxy) in LABELS_BY_PROGRAM and {*proxy.networks} & {*shared}
+        if is_proxy and proxy.socket not in ("", API_SOCKET):
+            yield _warn_of_local_socket(host, proxy, ["containers on other hosts"])
+
+
+def _name_program(container: Container) -> str:
+    return re.split("[:@]", container.image.rpartition("/")[2])[0]
 
 
 def _find_socket_reader(proxy: Located, containers: Sequence[Located]) -> Located | None:

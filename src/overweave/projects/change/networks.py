@@ -21,6 +21,7 @@ from overweave.inventory.values import NAME_PATTERN
 from overweave.networks.declared.selection import NetworkSelection, find_absent_external_networks
 from overweave.overlay import deploy
 from overweave.overlay.changes import apply_plan
+from overweave.overlay.doctor.proxies import find_shortsighted_proxies
 from overweave.overlay.gather import gather_after_election
 from overweave.overlay.interface.lookup import backend_of, describe_control_plane
 from overweave.overlay.planning.fence import list_fenced_hosts
@@ -243,7 +244,18 @@ def list_warnings(planned: ChangePlan, facts: FleetFacts) -> list[Finding]:
     if planned.change.networks is Networks.LEAVE:
         return own
     containers = [located for project in planned.projects for located in project.containers]
-    return [*check_planned_proxies(facts, containers), *_check_gateway_ports(planned, facts), *own]
+    proxies = check_planned_proxies(facts, containers) or _check_new_proxies(planned, facts)
+    return [*proxies, *_check_gateway_ports(planned, facts), *own]
+
+
+def _check_new_proxies(planned: ChangePlan, facts: FleetFacts) -> list[Finding]:
+    """Warn of a proxy's socket at its first start, before another project's visitors get a 404."""
+    return [
+        finding
+        for project in planned.projects
+        if facts.fleet.names[1:] and not any(state.has_record for state in project.states.values())
+        for finding in find_shortsighted_proxies(project.containers, project.bundle.summary.external)
+    ]
 
 
 def find_faults_below(session: Session) -> list[Finding]:
