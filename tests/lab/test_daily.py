@@ -41,7 +41,7 @@ def type_remedy(project, refused, task):
     """Type the command with this task that a refusal advises."""
     assert refused.status == 4, refused
     words = shlex.split(re.search(f"`overweave {task} ([^`]*)`", refused.said)[1])
-    return project.type(task, *project.hosts, *["--yes"] * (task != "run"), *words).ok()
+    return project.type(task, *["--yes"] * (task != "run"), *words).ok()
 
 
 def run_job(project, *words):

@@ -102,6 +102,6 @@ def iter_table_notes(rows: Sequence[NetworkRow], answered: Collection[str]) -> I
             count = len(row.elsewhere)
             yield (
                 f"{row.name}: {count} endpoint{'s' if count > 1 else ''} on none of these hosts "
-                f"({abbreviate_names(row.elsewhere)}): on others, or stale; `overweave doctor` over all "
+                f"({abbreviate_names(row.elsewhere)}): on others, or stale; `doctor` over all "
                 "hosts knows"
             )

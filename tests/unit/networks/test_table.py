@@ -47,7 +47,7 @@ def test_recorded_networks_of_two_hosts_merge_into_one_table_row_per_network():
     assert (TWO_HOST_OVERVIEW.complete, TWO_HOST_OVERVIEW.wrong) == (True, ())
     assert TWO_HOST_OVERVIEW.notes == (
         "overweave: 1 endpoint on none of these hosts (overweave-anchor-overweave-host3): on others, or "
-        "stale; `overweave doctor` over all hosts knows",
+        "stale; `doctor` over all hosts knows",
     )
 
 

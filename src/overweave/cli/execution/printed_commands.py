@@ -1,6 +1,7 @@
 """Gives each printed `overweave ...` command the options with which the run has chosen its hosts and its
 project, so that it works when typed. Messages write the bare command between backticks, and the consoles
-complete it. Reports for programs keep the bare one."""
+complete it. Reports for programs keep the bare one. A message about other hosts than the run's names only the
+task, without the word overweave."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ def check_whole_fleet_moves(facts: FleetFacts) -> Iterator[Finding]:
             yield error(
                 "tunnel.move",
                 "it can join the overlay only when that is in the tunnel",
-                fix="run `overweave deploy-overlay --encrypt` with the other hosts first, and then with all",
+                fix="run `deploy-overlay --encrypt` with the other hosts first, and then with all",
                 host=name,
             )
     backend = backend_of(facts.fleet)
