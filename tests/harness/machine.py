@@ -38,7 +38,7 @@ PROGRAMS_BY_TEST = {
     "unit/remote/ssh/|unit/cli/execution/test_vagrant_option": {"ssh": "openssh-client"},
     "unit/inventory/test_(ansible|recognise|ssh_config|vagrant_program)": {"ssh": "openssh-client"},
     "unit/test_package.py|test_released.py|test_routed_upgrade.py": {"git": "git"},
-    "test_project_deployers.py|test_project_checkouts.py|test_checkouts.py": {"git": "git"},
+    "test_(project_deployers|project_checkouts|checkouts|build_sources).py": {"git": "git"},
     "test_other_swarms.py.*external_authority": {"cfssl": "golang-cfssl"},
     "lab/test_upgrade.py": {"patchelf": "patchelf"},
     "lab/test_apparmor.py": {"qemu-system-x86_64": "qemu-system-x86"},

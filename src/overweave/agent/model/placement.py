@@ -183,6 +183,7 @@ class RecordFields(TypedDict, total=False):
     details: dict[str, CopyDetails]
     started: dict[str, Started]
     kept_images: dict[str, list[str]]
+    built: dict[str, list[str]]
 
 
 class Drain(TypedDict):

@@ -5,6 +5,7 @@ A *scope* is a mounted path, or a file that Compose reads.
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any, Dict, NamedTuple, Optional, Tuple, TypedDict
 
 if TYPE_CHECKING:
@@ -18,22 +19,37 @@ always."""
 WRITE, DELETE, KEEP, RECORD = "write", "delete", "keep", "record"
 REPLACE, SET_ASIDE = "replace", "set aside"
 """Like WRITE and DELETE, but the host's file is kept beside its scope."""
+PERMIT = "permit"
+"""The file stays, and gets another mode, owner or group."""
+CHANGES = (WRITE, DELETE, REPLACE, SET_ASIDE, PERMIT)
 LEFT_OVER = "left over"
 """The user no longer has the file, and it stays, because it is in a writable mount."""
 DATA_SUFFIXES = (".db", ".sqlite", ".sqlite3", ".log", ".sock")
+LITTER = re.compile(
+    r"(?:^|/)(?:\.DS_Store|\._[^/]*|Thumbs\.db|__pycache__|[^/]*~|\.[^/]*\.sw[op]|\.#[^/]*|#[^/]*#)(?:/|$)"
+)
+ASPECTS = MODE, OWNER, GROUP = "m", "o", "g"
+OTHERS_WRITE, CONTROL_MODE = 0o022, 0o640
+UNKNOWN = -1
+"""The owner and the group in an entry of an earlier build."""
 
-
-FileRow = Tuple[str, int, int, Optional[int]]
+FileRow = Tuple[str, int, int, Optional[int], str, str]
 """The fields of a `WantedFile` in a request."""
 
 
 class WantedFile(NamedTuple):
-    """A file, link or folder as the user has it. A ``group`` of None stands for that of Docker's users."""
+    """A file, link or folder as the user has it. A ``group`` of None stands for that of Docker's users.
+
+    ``chosen`` has the `ASPECTS` that the user has set on purpose, in the ``checkout`` with this key. Both are
+    empty for a file of a kept release, and for one that only Compose reads.
+    """
 
     signature: str
     mode: int
     owner: int
     group: int | None
+    chosen: str = ""
+    checkout: str = ""
 
 
 class ShippedFile(NamedTuple):
@@ -41,14 +57,22 @@ class ShippedFile(NamedTuple):
 
     ``stamp`` is the file's time of change as `up` left it, or 0 if `up` only found the file equal to the
     user's. It is None if an early build has written the entry, in either case.
+
+    The mode, the owner and the group are the last that `up` has set, and ``authors`` has, between commas,
+    the checkout that may take each of them back. The file ``is_corrected`` if `up` has ever changed
+    one of them.
     """
 
     signature: str
     mode: int = 0
     stamp: int | None = None
+    owner: int = UNKNOWN
+    group: int | None = UNKNOWN
+    authors: str = ",,"
+    is_corrected: bool = False
 
     def matches(self, wanted: WantedFile) -> bool:
-        return self.signature == wanted.signature and self.mode == wanted.mode
+        return self.signature == wanted.signature
 
 
 NOT_SHIPPED = ShippedFile("", 0, 0)
@@ -90,8 +114,11 @@ def decode_manifest(rows: Mapping[str, Sequence[Any]]) -> Manifest:
 
 
 def encode_manifest(manifest: Manifest) -> dict[str, Sequence[object]]:
-    """Return a manifest as it is saved, where a missing stamp is left out."""
-    return {path: (e.signature, e.mode) if e.stamp is None else e for path, e in manifest.items()}
+    """Return a manifest as it is saved, where an entry of an earlier build keeps its form."""
+    return {
+        path: e if e != ShippedFile(*e[:3]) else e[:2] if e.stamp is None else e[:3]
+        for path, e in manifest.items()
+    }
 
 
 def list_saved_files(snapshot: Snapshot) -> dict[str, SavedFile]:
@@ -101,6 +128,12 @@ def list_saved_files(snapshot: Snapshot) -> dict[str, SavedFile]:
 def has_content(signature: str) -> bool:
     """Return whether a signature is that of a regular file."""
     return bool(signature) and not signature.startswith((FOLDER, LINK, SPECIAL))
+
+
+def is_litter(name: str) -> bool:
+    """Return whether a desktop, an editor or Python has left a path, which is relative to a mounted folder or
+    a build context."""
+    return bool(LITTER.search(name))
 
 
 def list_scopes(path: str, scopes: Container[str]) -> list[str]:
@@ -118,7 +151,7 @@ def find_affected(
     actions: Mapping[str, str], scopes: dict[str, str], users: dict[str, list[str]]
 ) -> set[str]:
     """Return the services that see a changed file. Compose's own files count only if mounted by name."""
-    changed = (path for path, action in actions.items() if action in (WRITE, DELETE, REPLACE, SET_ASIDE))
+    changed = (path for path, action in actions.items() if action in CHANGES)
     seen = {
         scope
         for path in changed

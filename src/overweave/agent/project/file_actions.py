@@ -9,9 +9,16 @@ import contextlib
 import os
 from typing import TYPE_CHECKING, NamedTuple
 
+from overweave.agent.model.permissions import (
+    Circumstances,
+    is_as_recorded,
+    read_permissions,
+    revise_permissions,
+)
 from overweave.agent.model.placement import is_within
 from overweave.agent.model.shipping import (
     ABSENT,
+    CHANGES,
     CONTROL,
     DATABASE,
     DELETE,
@@ -19,6 +26,7 @@ from overweave.agent.model.shipping import (
     KEEP,
     LEFT_OVER,
     NOT_SHIPPED,
+    PERMIT,
     READ_ONLY,
     RECORD,
     REPLACE,
@@ -28,6 +36,7 @@ from overweave.agent.model.shipping import (
     Manifest,
     ShippedFile,
     WantedFile,
+    is_litter,
     list_scopes,
     list_writable,
 )
@@ -108,7 +117,36 @@ def choose_actions(
             actions[path] = chooser.choose_for_wanted(path, files[path], replaced)
         else:
             actions[path] = chooser.choose_for_unwanted(path, deleted)
-    return {path: action for path, action in actions.items() if action}
+    return _postpone_litter({path: action for path, action in actions.items() if action}, manifest, scopes)
+
+
+def _postpone_litter(
+    actions: dict[str, str], manifest: Manifest, scopes: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the actions without those on litter that an earlier build has shipped, unless its scope changes
+    anyway. It is worth neither a restart nor a note."""
+    unwanted = [path for path, action in actions.items() if action in (DELETE, SET_ASIDE, LEFT_OVER)]
+    litter = {path for path in unwanted if is_litter(path[len(list_scopes(path, scopes)[-1]) :])}
+    # The folders that had nothing else go with it.
+    folders = {path for path in unwanted if manifest[path].signature == FOLDER}
+    litter.update([folder for path in litter for folder in list_scopes(path, folders)])
+    changed = (path for path, action in actions.items() if action in CHANGES and path not in litter)
+    changing = {scope for path in changed for scope in list_scopes(path, scopes)} if litter else ()
+    return {
+        path: action
+        for path, action in actions.items()
+        if path not in litter or (action != LEFT_OVER and list_scopes(path, scopes)[-1] in changing)
+    }
+
+
+def describe_circumstances(
+    path: str, scopes: Mapping[str, str], writable: Collection[str], replaced: Sequence[str]
+) -> Circumstances:
+    return Circumstances(
+        is_writable=bool(list_scopes(path, writable)),
+        is_control=scopes.get(path) == CONTROL,
+        is_named=_is_named(path, replaced),
+    )
 
 
 class _ActionChooser:
@@ -149,7 +187,9 @@ class _ActionChooser:
     def choose_for_wanted(self, path: str, wanted: WantedFile, replaced: Sequence[str]) -> str:
         """Return the action for a path that the user has."""
         shipped = self._manifest.get(path, NOT_SHIPPED)
-        if self._is_settled(path, wanted, shipped) or not (scopes := list_scopes(path, self._scopes)):
+        if self._is_settled(path, wanted, shipped, replaced) or not (
+            scopes := list_scopes(path, self._scopes)
+        ):
             return ""
         innermost, is_named, wants_folder = scopes[-1], _is_named(path, replaced), wanted.signature == FOLDER
         if innermost in self._frozen_scopes and not is_named:
@@ -162,16 +202,36 @@ class _ActionChooser:
             return WRITE if is_asked_for else _choose_for_missing_file(kind, wanted, shipped)
         if found.signature == FOLDER and not wants_folder and not os.listdir(path):
             return WRITE  # Docker makes a folder for a file that is missing.
-        action = _choose_for_present_file(kind, wanted, shipped, found, is_named)
+        if found.signature == wanted.signature:
+            if not shipped.matches(wanted):
+                return PERMIT if path == innermost and _is_stand_in(path, wanted) else RECORD
+            is_theirs = found.origin == THEIRS and not is_named
+            action = self._choose_for_permissions(path, wanted, replaced)
+            return KEEP if action == PERMIT and is_theirs else action
+        action = _choose_for_other_file(kind, wanted, shipped, found, is_named)
         if wants_folder and action in (WRITE, REPLACE):
             self._new_folders.add(path)
         return action
 
-    def _is_settled(self, path: str, wanted: WantedFile, shipped: ShippedFile) -> bool:
+    def _is_settled(
+        self, path: str, wanted: WantedFile, shipped: ShippedFile, replaced: Sequence[str]
+    ) -> bool:
         """Return whether a file is as wanted, if that is certain without reading it."""
         if not self._digests or self._new_folders:
             return False
-        return shipped.matches(wanted) and is_unchanged(path, shipped, self._digests)
+        is_same = shipped.matches(wanted) and is_unchanged(path, shipped, self._digests)
+        return is_same and not self._choose_for_permissions(path, wanted, replaced)
+
+    def _choose_for_permissions(self, path: str, wanted: WantedFile, replaced: Sequence[str]) -> str:
+        """Return the action for a path that has the user's content, as it was shipped."""
+        shipped = self._manifest[path]
+        if is_as_recorded(wanted, shipped) and not _is_named(path, replaced):
+            return ""
+        given = describe_circumstances(path, self._scopes, self._writable, replaced)
+        revision = revise_permissions(wanted, shipped, read_permissions(os.lstat(path)), given)
+        if revision.is_changed:
+            return PERMIT
+        return RECORD if revision.entry != shipped else KEEP if revision.is_blocked else ""
 
     def _examine(self, path: str, shipped: ShippedFile, scopes: Sequence[str]) -> Found:
         outermost, innermost = scopes[0], scopes[-1]
@@ -187,16 +247,19 @@ def _choose_for_missing_file(kind: str, wanted: WantedFile, shipped: ShippedFile
     return "" if is_deleted_by_container and wanted.signature != FOLDER else WRITE
 
 
-def _choose_for_present_file(
+def _is_stand_in(path: str, wanted: WantedFile) -> bool:
+    """Return whether a path is the empty folder that Docker makes for a missing mount, and the user's own
+    has other permissions."""
+    if wanted.signature != FOLDER or not wanted.checkout or not (wanted.owner or wanted.chosen):
+        return False
+    present = read_permissions(os.lstat(path))
+    return present == (0o755, 0, 0) != (wanted.mode, wanted.owner, wanted.group) and not os.listdir(path)
+
+
+def _choose_for_other_file(
     kind: str, wanted: WantedFile, shipped: ShippedFile, found: Found, is_named: bool
 ) -> str:
     is_folder = found.signature == FOLDER
-    if found.signature == wanted.signature:
-        if shipped.matches(wanted):
-            return ""
-        wants_other_mode = found.signature == shipped.signature and not is_folder
-        if not wants_other_mode or found.origin == THEIRS:
-            return RECORD
     if found.origin == WRITTEN and not is_folder:
         return WRITE
     if is_named or kind == CONTROL:

@@ -5,11 +5,21 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import stat
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.data_keys import (
     PATH,
     parse_key,
+)
+from overweave.agent.model.permissions import (
+    DOCKER_GROUP,
+    Circumstances,
+    Permissions,
+    Revision,
+    read_permissions,
+    revise_permissions,
+    take_wanted,
 )
 from overweave.agent.model.placement import ROOT, is_within, locate_mount
 from overweave.agent.model.shipping import (
@@ -18,6 +28,7 @@ from overweave.agent.model.shipping import (
     FOLDER,
     LINK,
     NOT_SHIPPED,
+    PERMIT,
     READ_ONLY,
     RECORD,
     REPLACE,
@@ -35,14 +46,14 @@ from overweave.agent.model.shipping import (
     list_writable,
 )
 
-from .file_actions import choose_actions, enter_parent, examine_file
+from .file_actions import choose_actions, describe_circumstances, enter_parent, examine_file
 from .frames import NEED, NOTE, Failure, read_chunks, send_frame
 from .origins import WRITTEN, choose_aside_name, has_own_data, is_of_earlier_release, read_signature
 from .project import HostProject, get_docker_group, run_program
 from .state import list_entries
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Collection, Iterable, Mapping, Sequence
 
 TEMPORARY = ".overweave-new"
 
@@ -67,9 +78,16 @@ class _Keeper:
 
 
 def apply_actions(
-    manifest: Manifest, files: Mapping[str, WantedFile], scopes: dict[str, str], actions: dict[str, str]
+    manifest: Manifest,
+    files: Mapping[str, WantedFile],
+    scopes: dict[str, str],
+    actions: dict[str, str],
+    writable: Collection[str] = (),
+    replaced: Sequence[str] = (),
 ) -> None:
-    """Fetch the files to be written from the tool, carry out the actions, and update ``manifest``."""
+    """Fetch the files to be written from the tool, carry out the actions, and update ``manifest``. The last
+    arguments are those of `choose_actions`."""
+    writable = {*writable, *list_writable(scopes)}
     written, keeper = [path for path in actions if actions[path] in (WRITE, REPLACE)], _Keeper(scopes)
     send_frame(NEED, [path for path in written if has_content(files[path].signature)])
     for path, action in reversed(actions.items()):
@@ -80,15 +98,19 @@ def apply_actions(
             with enter_parent(scope, path) as name:
                 keeper.keep_file(name, path)
             del manifest[path]
-        elif action == RECORD and path in files:
-            manifest[path] = ShippedFile(files[path].signature, files[path].mode, 0)
+        elif action in (RECORD, PERMIT) and path in files:
+            given = describe_circumstances(path, scopes, writable, replaced)
+            with contextlib.suppress(FileNotFoundError), enter_parent(scope, path) as name:
+                manifest[path] = _revise_in_place(name, files[path], manifest.get(path), given, action)
         elif action == RECORD:
             del manifest[path]
     for path in written:
         scope = list_scopes(path, scopes)[0]
         os.makedirs(os.path.dirname(scope), exist_ok=True)
         with enter_parent(scope, path, creates=True) as name:
-            new = _receive_file(name, path, files[path], is_control=scopes.get(path) == CONTROL)
+            given = describe_circumstances(path, scopes, writable, replaced)._replace(is_rewritten=True)
+            permissions, entry, *_ = _revise_for_writing(name, files[path], manifest.get(path), given)
+            new = _receive_file(name, path, files[path].signature, permissions)
             with contextlib.suppress(OSError):
                 os.rmdir(name)
             if actions[path] == REPLACE and os.path.lexists(name):
@@ -98,17 +120,44 @@ def apply_actions(
                 continue
             if files[path].signature == FOLDER:
                 _remove_path(name)
-            manifest[path] = ShippedFile(files[path].signature, files[path].mode, os.lstat(new).st_mtime_ns)
+            manifest[path] = entry._replace(signature=files[path].signature, stamp=os.lstat(new).st_mtime_ns)
             os.replace(new, name)
 
 
-def _receive_file(name: str, path: str, wanted: WantedFile, *, is_control: bool) -> str:
+def _revise_in_place(
+    name: str, wanted: WantedFile, shipped: ShippedFile | None, given: Circumstances, action: str
+) -> ShippedFile:
+    """Return the entry of a file that has the user's content. With PERMIT, it also gets its permissions."""
+    if shipped and shipped.matches(wanted):
+        revision = revise_permissions(wanted, shipped, read_permissions(os.lstat(name)), given)
+        revision = revision._replace(entry=revision.entry._replace(stamp=shipped.stamp))
+    else:
+        revision = take_wanted(wanted)
+    if action == PERMIT:
+        descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        try:
+            _set_permissions(descriptor, revision.permissions)
+        finally:
+            os.close(descriptor)
+    return revision.entry
+
+
+def _revise_for_writing(
+    name: str, wanted: WantedFile, shipped: ShippedFile | None, given: Circumstances
+) -> Revision:
+    """Return the permissions of a new content. It takes over those of a regular file that is in its place."""
+    with contextlib.suppress(FileNotFoundError):
+        if stat.S_ISREG((info := os.lstat(name)).st_mode) and has_content(wanted.signature):
+            if shipped and has_content(shipped.signature):
+                return revise_permissions(wanted, shipped, read_permissions(info), given)
+            if not given.is_control:
+                unknown = NOT_SHIPPED._replace(mode=stat.S_IMODE(info.st_mode))
+                return revise_permissions(wanted, unknown, read_permissions(info), given)
+    return take_wanted(wanted)
+
+
+def _receive_file(name: str, path: str, signature: str, permissions: Permissions) -> str:
     """Make a file, link or folder beside its place, and return its name."""
-    signature, mode, owner, group = wanted
-    if not is_control:
-        with contextlib.suppress(FileNotFoundError):
-            # A container may have taken the file over.
-            owner, group = (info := os.lstat(name)).st_uid, info.st_gid
     new = f"{os.path.dirname(name)}/{TEMPORARY}"
     _remove_path(new)
     try:
@@ -122,8 +171,7 @@ def _receive_file(name: str, path: str, wanted: WantedFile, *, is_control: bool)
             if signature != FOLDER:
                 with open(descriptor, "wb", closefd=False) as file:
                     file.writelines(read_chunks())
-            os.fchown(descriptor, owner, get_docker_group() if group is None else group)
-            os.fchmod(descriptor, mode)
+            _set_permissions(descriptor, permissions)
             os.close(descriptor)
         if read_signature(new) != signature:
             raise Failure(f"the source of {path} has changed during the run")
@@ -131,6 +179,14 @@ def _receive_file(name: str, path: str, wanted: WantedFile, *, is_control: bool)
         _remove_path(new)
         raise
     return new
+
+
+def _set_permissions(descriptor: int, permissions: Permissions) -> None:
+    mode, owner, group = permissions
+    # Nobody may read it meanwhile who could not before, and can't afterwards.
+    os.fchmod(descriptor, mode & os.fstat(descriptor).st_mode)
+    os.fchown(descriptor, owner, get_docker_group() if group == DOCKER_GROUP else group)
+    os.fchmod(descriptor, mode)
 
 
 def _remove_path(path: str) -> None:
@@ -212,7 +268,7 @@ def copy_files(
     project.record["outdated"] = sorted({*project.record["outdated"], *find_affected(actions, scopes, users)})
     project.save_record()
     try:
-        apply_actions(project.manifest, files, scopes, actions)
+        apply_actions(project.manifest, files, scopes, actions, writable, named.get("replaced", ()))
     finally:
         # After a power loss, an empty file would count as a container's.
         run_program("", "sync", "-f", *only)

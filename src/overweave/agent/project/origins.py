@@ -19,6 +19,7 @@ from overweave.agent.model.shipping import (
     WRITABLE,
     Manifest,
     ShippedFile,
+    is_litter,
 )
 
 from .frames import CHUNK_BYTES
@@ -113,7 +114,8 @@ def has_own_data(
     for path in walk_paths(top):
         entry = manifest.get(path)
         known = entry.signature if entry and digests and is_unchanged(path, entry, digests) else ""
-        if (known and kind not in (WRITABLE, DATABASE)) or not os.path.isfile(path):
+        is_no_data = (known and kind not in (WRITABLE, DATABASE)) or is_litter(path[len(top) :])
+        if is_no_data or not os.path.isfile(path):
             continue
         wanted = local(path) if local else None
         is_left_over = local is not None and wanted is None and kind in (WRITABLE, DATABASE)

@@ -58,6 +58,7 @@ from overweave.remote.steps import Plan, Stage, Step, make_plan
 from .answers import read_choices, read_typed_places
 from .data_questions import find_outlook, survey_mover
 from .deployers import has_deployed_work
+from .former_builds import plan_translations, restore_former_builds, translate_records
 from .model import Change, Checkout, Kept
 from .questions import compare_shipments, inspect_hosts, resolve_guests
 from .sources import read_checkout, read_kept
@@ -203,11 +204,15 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
     for host in compose.keys() - engines:
         drop_started_program(session.hosts[host])
     decided, unheard_of, refusals = [], list[str](), list[Refused]()
+    translations: list[Step] = []
     addresses = {host.name: host.access.address for host in session.wanted.hosts}
     for order in orders:
         others = [other for other in orders if other is not order]
         companions = [name_service(o.bundle.name, name) for o in others for name in o.intent.wishes]
-        states = inspect_hosts(session, order.bundle, engines, order.intent, companions)
+        found = inspect_hosts(session, order.bundle, engines, order.intent, companions)
+        bundle = restore_former_builds(order.bundle, found, pull=order.intent.pull)
+        states = translate_records(bundle, found)
+        translations += plan_translations(bundle, found, states)
         neighbours = [other.bundle.name for other in others]
         outlook = find_outlook(session, order.bundle, states, order.intent)
         around = Surroundings(compose, session.fleet.images, neighbours, outlook=outlook, addresses=addresses)
@@ -215,7 +220,7 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
             around = replace(around, namesake=_find_namesake(session, order, states, neighbours))
             unheard_of += _list_unanswered(order.bundle, order.intent.choices)
         with collect_refusals(refusals):
-            decided.append(_decide_order(session, order, states, around))
+            decided.append(_decide_order(session, replace(order, bundle=bundle), states, around))
     raise_refusals(refusals)
     convoys = plan_convoys([survey_mover(session, decisions) for decisions in decided])
     projects = []
@@ -228,7 +233,9 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
     raise_refusals(refusals)
     all_states = [state for project in projects for state in project.states.values()]
     lost = {host for project in projects for host in project.lost_hosts}
-    preparation, changes = _join_plans(change, Stage("compose", tuple(packages)), projects)
+    preparation, changes = _join_plans(
+        change, [Stage("compose", tuple(packages)), Stage("former builds", tuple(translations))], projects
+    )
     return ChangePlan(
         change=change,
         projects=projects,
@@ -260,10 +267,12 @@ def _plan_steps(session: Session, decisions: Decisions, convoy: Convoy) -> Proje
     return project
 
 
-def _join_plans(change: Change, packages: Stage, projects: Sequence[ProjectPlan]) -> tuple[Plan, Plan]:
+def _join_plans(
+    change: Change, opening: Sequence[Stage], projects: Sequence[ProjectPlan]
+) -> tuple[Plan, Plan]:
     """Return the preparation of all projects, and their changes. A host's mark has the former places, so it
     is there for as long as a service is away."""
-    first = [packages, *(stage for project in projects for stage in project.preparation.stages)]
+    first = [*opening, *(stage for project in projects for stage in project.preparation.stages)]
     joint = [project for project in projects if project.is_joint]
     then = [
         *(stage for project in joint for stage in project.records.stages),

@@ -25,6 +25,8 @@ from overweave.agent.model.shipping import (
     READ_ONLY,
     NamedPaths,
     WantedFile,
+    list_scopes,
+    list_writable,
 )
 from overweave.core.errors import Refused
 from overweave.projects.reading.local_files import LocalFile, Tree
@@ -65,7 +67,10 @@ class Shipment:
     @property
     def wanted_files(self) -> dict[str, WantedFile]:
         """The description of the files in a request."""
-        return {path: WantedFile(f.signature, f.mode, f.owner, f.group) for path, f in self.files.items()}
+        return {
+            path: WantedFile(f.signature, f.mode, f.owner, f.group, f.chosen, f.checkout)
+            for path, f in self.files.items()
+        }
 
     @property
     def control_paths(self) -> list[str]:
@@ -88,6 +93,8 @@ class Shipment:
         return followed
 
     def add_tree(self, top: str, source: str, tree: Tree, scope: str, service: str) -> None:
+        if scope == READ_ONLY and not list_scopes(top, list_writable(self.scopes)):
+            tree = {name: file.drop_umask() for name, file in tree.items()}
         self.files |= {top if name == "." else f"{top}/{name}": file for name, file in tree.items()}
         self.scopes[top], self.sources[top] = scope, source
         self.users.setdefault(top, []).append(service)

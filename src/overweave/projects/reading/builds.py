@@ -3,31 +3,48 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Mapping
+import re
+from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cache
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 from typing import Any
 
+from overweave.agent.model.shipping import LINK
 from overweave.inventory.compose.normalize import is_true, resolve_path
 from overweave.inventory.compose.text import ComposeError, read_project_file
 from overweave.projects.images.names import IMAGE_NAME, ImageNames
 
 from .dockerfile import Dockerfile, parse_dockerfile
-from .local_files import FileScanner, Tree, list_signatures, make_unreadable_error
+from .git import read_head
+from .local_files import (
+    FileScanner,
+    Tree,
+    drop_litter,
+    list_signatures,
+    make_unreadable_error,
+    spell_dockerfile,
+)
 from .model import Build, PullPolicy
 from .variables import ProjectVariables
 
 SERVICE_CONTEXT, IMAGE_CONTEXT = "service:", "docker-image://"
 BUILDKIT_KEYS = ("additional_contexts", "secrets", "ssh", "privileged")
+GIT_DATA = re.compile(r"(?:.*?/)??\.git(?=/|$)", re.DOTALL)
 Attachments = tuple[dict[str, Tree], list[object], set[str]]
 
 
 @dataclass
 class _Sources:
-    """The local files of a build, not yet hashed. ``error`` says why it can't be built."""
+    """The local files of a build, not yet hashed. ``error`` says why it can't be built.
+
+    Those that are ``unwanted`` are not shipped, and the modes of those in ``copied`` may go into the image.
+    """
 
     files: Tree = field(default_factory=dict)
+    unwanted: set[str] = field(default_factory=set)
+    copied: set[str] = field(default_factory=set)
     dockerfile: str = ""
     error: ComposeError | None = None
 
@@ -72,13 +89,27 @@ class BuildReader:
         self._sources = {name: self._list_sources(name, body["build"]) for name, body in services.items()}
 
     def read_builds(
-        self, policies: Mapping[str, PullPolicy], read_attachments: Callable[[Mapping[str, Any]], Attachments]
+        self,
+        policies: Mapping[str, PullPolicy],
+        read_attachments: Callable[[Mapping[str, Any]], Attachments],
+        *,
+        is_asked_for: bool,
     ) -> dict[str, Build]:
-        """Return the builds by each name of their images, with the bases first."""
+        """Return the builds by each name of their images, with the bases first. The user may have asked for
+        them with --build."""
         builds: dict[str, Build] = {}
+        formers: dict[str, Build] = {}
         for name in self._services:
             build = self._read_build(name, policies[name], read_attachments)
             builds = dict.fromkeys(build.images, build) | builds
+            # A former digest has no modes, so only the builder can tell whether one has changed.
+            former = replace(build.former or build, is_volatile=build.is_volatile or is_asked_for)
+            formers = dict.fromkeys(build.images, former) | formers
+        formers = self._order_builds(formers)
+        return {image: replace(b, former=formers[image]) for image, b in self._order_builds(builds).items()}
+
+    def _order_builds(self, builds: Mapping[str, Build]) -> dict[str, Build]:
+        """Return the builds with the bases first, and with digests that cover those."""
         needs = {image: builds.keys() & build.bases for image, build in sorted(builds.items())}
         try:
             order = list(TopologicalSorter(needs).static_order())
@@ -98,26 +129,38 @@ class BuildReader:
             build.get("context") or build["folder"],
             str(build.get("dockerfile") or "Dockerfile"),
         )
-        sources, trees = _Sources(dockerfile=str(build.get("dockerfile_inline") or "")), []
+        sources = _Sources(dockerfile=str(build.get("dockerfile_inline") or ""))
         try:
             if isinstance(context, Path):
-                trees.append((context, self._scanner.scan_context(context, dockerfile)))
+                self._add_context(sources, context, dockerfile)
                 if not sources.dockerfile and not os.path.isabs(dockerfile):
-                    sources.dockerfile = read_project_file(context / dockerfile, any_bytes=True)
-            further = (build.get("additional_contexts") or {}).values()
-            trees += (
-                (path, self._scanner.scan_context(path, "")) for path in further if isinstance(path, Path)
-            )
-            trees += ((path, self._scanner.scan_tree(path)) for path in self._list_ssh_keys(name, build))
+                    path = context / spell_dockerfile(context, dockerfile)
+                    sources.dockerfile = read_project_file(path, any_bytes=True)
+            for further in (build.get("additional_contexts") or {}).values():
+                if isinstance(further, Path):
+                    self._add_context(sources, further, "")
+            for key in self._list_ssh_keys(name, build):
+                sources.files |= self._relate_tree(key, self._scanner.scan_tree(key))
         except FileNotFoundError as e:
             sources.error = make_unreadable_error(e)
         except ComposeError as e:
             if type(e) is not ComposeError:
                 raise
             sources.error = e
-        for top, tree in trees:
-            sources.files |= {os.path.relpath(top / path, self._folder): file for path, file in tree.items()}
         return sources
+
+    def _add_context(self, sources: _Sources, top: Path, dockerfile: str) -> None:
+        tree = self._scanner.scan_context(top, dockerfile)
+        names = {name: os.path.relpath(top / name, self._folder) for name in tree}
+        wanted = {*drop_litter(tree)}
+        if (spelt := spell_dockerfile(top, dockerfile)) != dockerfile:
+            wanted = wanted - {os.path.normpath(dockerfile)} | {os.path.normpath(spelt)}
+        sources.files |= {names[name]: file for name, file in tree.items()}
+        sources.unwanted.update(names[name] for name in tree.keys() - wanted)
+        sources.copied.update(names[name] for name in wanted - {"."})
+
+    def _relate_tree(self, top: Path, tree: Tree) -> Tree:
+        return {os.path.relpath(top / path, self._folder): file for path, file in tree.items()}
 
     def _list_ssh_keys(self, name: str, build: Mapping[str, Any]) -> Iterator[Path]:
         for written in (build.get("ssh") or {}).values():
@@ -153,16 +196,14 @@ class BuildReader:
             self._names.get_image(name),
             *(self._names.unify(str(tag)) for tag in build.get("tags") or ()),
         )
-        return Build(
+        settings = [definition.body.get("build") for definition in body["definitions"]], body.get("platform")
+        shipped = {path: file.drop_umask() for path, file in files.items() if path not in sources.unwanted}
+        described = _describe_sources(shipped, sources.copied, self._folder)
+        found = Build(
             service=str(name),
             images=images,
-            digest=self._variables.compute_digest(
-                [definition.body.get("build") for definition in body["definitions"]],
-                body.get("platform"),
-                list_signatures(files),
-                values,
-            ),
-            files=files,
+            digest=self._variables.compute_digest(*settings, described, values),
+            files=shipped,
             variables=frozenset(variables),
             policy=policy,
             bases=tuple(sorted(self._list_bases(build, dockerfile) - {*images})),
@@ -177,6 +218,8 @@ class BuildReader:
             platforms=tuple(map(str, build.get("platforms") or ())),
             error=sources.error,
         )
+        former_digest = self._variables.compute_digest(*settings, list_signatures(files), values)
+        return replace(found, former=replace(found, digest=former_digest, files=files))
 
     def _list_bases(self, build: Mapping[str, Any], dockerfile: Dockerfile) -> set[str]:
         named = dockerfile.bases - {*(build.get("additional_contexts") or ())}
@@ -189,6 +232,20 @@ class BuildReader:
             ),
             *map(self._names.get_image, list_further_contexts(build, SERVICE_CONTEXT)),
         }
+
+
+def _describe_sources(files: Tree, copied: Container[str], folder: Path) -> dict[str, tuple[str, int | None]]:
+    """Return the signature of each file, and its mode if an image may get that. Git's data differs in each
+    clone, so its commit stands for it."""
+    described: dict[str, tuple[str, int | None]] = {}
+    read_commit = cache(lambda path: read_head(str(folder / path)))
+    for path, file in files.items():
+        if (git := GIT_DATA.match(path)) and (commit := read_commit(git[0])):
+            described[git[0]] = commit, None
+        else:
+            has_mode = path in copied and not file.signature.startswith(LINK)
+            described[path] = file.signature, file.mode if has_mode else None
+    return described
 
 
 def _has_unknown_sources(build: Mapping[str, Any]) -> bool:

@@ -18,6 +18,11 @@ def _ask_git(*words: str) -> str | None:
     return None
 
 
+def read_head(path: str) -> str:
+    """Return the commit that the `.git` at a path has checked out; "" if git can't tell."""
+    return _ask_git(f"--git-dir={path}", "rev-parse", "--verify", "HEAD") or ""
+
+
 def contains_commit(folder: str, commit: str) -> bool | None:
     """Return whether a checkout is at a commit, or descends from it. A shallow clone may be unable to tell,
     and then the answer is None."""

@@ -8,20 +8,25 @@ import os
 import stat
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import field, replace
 from pathlib import Path
 from typing import NamedTuple
 
 from overweave.agent.model.file_stamps import DigestCache
 from overweave.agent.model.shipping import (
+    CONTROL_MODE,
     FOLDER,
     LINK,
+    MODE,
+    OTHERS_WRITE,
+    is_litter,
 )
 from overweave.agent.project.frames import CHUNK_BYTES
 from overweave.core.files import get_state_folder
 from overweave.core.frozen import frozen
 from overweave.inventory.compose.text import ComposeError, LimitExceeded, read_project_file
 
+from .checkouts import CheckoutDefaults
 from .dockerignore import IgnoreFile, Matches
 
 MAX_BYTES, MAX_FILES = 1 << 30, 50_000
@@ -33,18 +38,25 @@ INVENTORY = "inventory/overweave.yml"
 
 @frozen
 class LocalFile:
-    """A file, folder or link to be shipped. Without a ``group``, it gets that of the host's Docker."""
+    """A file, folder or link to be shipped. The fields after its ``source`` are those of `WantedFile`."""
 
     source: Path | str | bytes = field(repr=False)
     signature: str = field(repr=False)
-    mode: int = 0o640
+    mode: int = CONTROL_MODE
     owner: int = 0
     group: int | None = None
+    chosen: str = ""
+    checkout: str = ""
 
     @classmethod
     def from_text(cls, text: str) -> LocalFile:
         data = text.encode(errors="surrogateescape")
         return cls(data, hashlib.sha256(data).hexdigest())
+
+    def drop_umask(self) -> LocalFile:
+        """Return the file without the write permissions that only its checkout's umask has given it."""
+        is_plain = MODE in self.chosen or not (self.checkout and self.mode & OTHERS_WRITE)
+        return self if is_plain else replace(self, mode=self.mode & ~OTHERS_WRITE)
 
     def read_chunks(self) -> Iterator[bytes]:
         if isinstance(self.source, bytes):
@@ -96,8 +108,13 @@ class FileScanner:
     ``followed`` are shipped as what they lead to, because Compose needs a path behind them.
     """
 
-    def __init__(self, saved: SavedFiles | None = None, cache: DigestCache | None = None) -> None:
-        self._saved, self._cache = saved, cache or DigestCache("")
+    def __init__(
+        self,
+        saved: SavedFiles | None = None,
+        cache: DigestCache | None = None,
+        defaults: CheckoutDefaults | None = None,
+    ) -> None:
+        self._saved, self._cache, self._defaults = saved, cache or DigestCache(""), defaults
         self._unread: dict[object, os.stat_result] = {}
         self.skipped: set[Path] = set()
         self.followed: set[str] = set()
@@ -120,7 +137,8 @@ class FileScanner:
         return self._scan_entry(os.path.realpath(path))
 
     def scan_tree(self, top: Path, *, is_writable: bool = False) -> Tree:
-        """Describe a mounted path with all below it, except for git's data. Raises `LocalDatabase`."""
+        """Describe a mounted path with all below it, except for git's data and litter. Raises
+        `LocalDatabase`."""
         # Plain text, because `Path` would take most of the time for a large tree.
         tree, skipped = {".": self.scan_file(top)}, {*map(str, self.skipped)}
         base, pending = f"{top}/".replace("//", "/"), [""] if tree["."].signature == FOLDER else []
@@ -132,11 +150,11 @@ class FileScanner:
                 if base + name not in skipped:
                     tree[name] = file = self._scan_entry(base + name)
                     pending += [f"{name}/"] if file.signature == FOLDER else []
-        return _drop_unshipped(tree)
+        return drop_litter(_drop_unshipped(tree))
 
     def scan_context(self, top: Path, dockerfile: str) -> Tree:
-        """Describe a build context, without what its .dockerignore excludes. A further context has no
-        ``dockerfile``."""
+        """Describe a build context, without what its .dockerignore excludes. ``dockerfile`` is as the Compose
+        file names it; a further context has none."""
         choices = (f"{dockerfile}.dockerignore", ".dockerignore")
         ignore = next((name for name in choices if (top / name).is_file()), "")
         rules = IgnoreFile(read_project_file(top / ignore, any_bytes=True) if ignore else "")
@@ -155,7 +173,7 @@ class FileScanner:
                     pending.append((f"{name}/", matches))
         own = (
             name
-            for name in (ignore, dockerfile)
+            for name in (ignore, dockerfile, spell_dockerfile(top, dockerfile))
             if name and not os.path.isabs(name) and (top / name).exists()
         )
         return _drop_unshipped(tree) | {os.path.normpath(name): self.scan_file(top / name) for name in own}
@@ -176,7 +194,15 @@ class FileScanner:
             with open(file.source, "rb") as stream:
                 self._digests[file.source] = hashlib.file_digest(stream, "sha256").hexdigest()
             self._cache.note(self._unread[file.source], self._digests[file.source])
-        return LocalFile(file.source, self._digests[file.source], file.mode, file.owner, file.group)
+        return LocalFile(
+            file.source,
+            self._digests[file.source],
+            file.mode,
+            file.owner,
+            file.group,
+            file.chosen,
+            file.checkout,
+        )
 
     def _is_folder(self, path: Path) -> bool:
         return stat.S_ISDIR((path.stat() if str(path) in self.followed else path.lstat()).st_mode)
@@ -216,7 +242,8 @@ class FileScanner:
         attributes = info.st_mode & 0o1777, info.st_uid, info.st_gid
         if self._saved:
             attributes = self._saved.attributes.get(Path(path), (0o755, 0, 0))
-        self._files[path] = LocalFile(path, signature, *attributes)
+        origin = (self._defaults.list_chosen(info), self._defaults.key) if self._defaults else ("", "")
+        self._files[path] = LocalFile(path, signature, *attributes, *origin)
         return self._files[path]
 
 
@@ -225,8 +252,28 @@ def relate_path(path: Path | str, folder: Path) -> str:
     return os.path.relpath(path, folder) if isinstance(path, Path) else path
 
 
+def spell_dockerfile(context: Path, written: str) -> str:
+    """Return the path of a Dockerfile in its context. Builders fall back on the name in lower case."""
+    folder, name = os.path.split(written)
+    # A Mac finds a file by either name, and only the list has the true one.
+    names = os.listdir(context / folder) if name == "Dockerfile" and not os.path.isabs(written) else [name]
+    return os.path.join(folder, name.lower()) if name not in names and name.lower() in names else written
+
+
+def drop_litter(tree: Tree) -> Tree:
+    """Return a tree without litter, and without the folders that git would have removed but for Python's."""
+    kept = {name: file for name, file in tree.items() if not is_litter(name)}
+    caches = [name for name in tree if name.endswith("/__pycache__")]
+    counts = Counter(map(os.path.dirname, kept if caches else ()))
+    for folder in map(os.path.dirname, caches):
+        while folder in kept and not counts[folder]:
+            del kept[folder]
+            counts[folder := os.path.dirname(folder)] -= 1
+    return kept
+
+
 def list_signatures(files: Tree) -> dict[str, tuple[str, bool]]:
-    """Return the content of each file, and whether it is executable. Other modes depend on the umask."""
+    """Return the content of each file, and whether it is executable, as git would know them."""
     return {path: (file.signature, bool(file.mode & 0o100)) for path, file in files.items()}
 
 

@@ -77,6 +77,7 @@ class Build:
     - ``is_volatile``: the digest does not cover its sources, so only the builder's cache can tell.
     - ``buildkit_feature``: something in it that the classic builder lacks, or "".
     - ``error``: why it can't be built. That does not matter if the image is pulled.
+    - ``former``: the same build with the digest and the files that earlier versions had for it.
     """
 
     service: str
@@ -92,6 +93,7 @@ class Build:
     platforms: tuple[str, ...]
     error: ComposeError | None
     has_own_base: bool = False
+    former: Build | None = None
 
 
 @frozen

@@ -27,6 +27,7 @@ from overweave.projects.images.names import ImageNames, read_pull_policy
 from overweave.projects.survey.remote import RemoteProject
 
 from .builds import BuildReader, select_built_services
+from .checkouts import read_checkout_defaults
 from .local_files import (
     FileScanner,
     SavedFiles,
@@ -99,7 +100,11 @@ class _BundleReader:
                 name: body for name, body in self._active.items() if name not in selected
             }
         self._cache = DigestCache("") if reading.saved else open_digest_cache(self._folder)
-        self._scanner, self._names = FileScanner(reading.saved, self._cache), ImageNames(self._model)
+        defaults = None if reading.saved else read_checkout_defaults(self._found.files[0])
+        self._scanner, self._names = (
+            FileScanner(reading.saved, self._cache, defaults),
+            ImageNames(self._model),
+        )
 
     def read_bundle(self) -> Bundle:
         built = {} if self._builds is False else select_built_services(self._model)
@@ -122,7 +127,7 @@ class _BundleReader:
             str(name): reader.read_service(name, body) for name, body in self._model["services"].items()
         }
         policies = {name: read_pull_policy(name, body, self._builds) for name, body in built.items()}
-        builds = build_reader.read_builds(policies, reader.read_attachments)
+        builds = build_reader.read_builds(policies, reader.read_attachments, is_asked_for=bool(self._builds))
         self._cache.save()
         self._collect_variables(reader)
         variables = self._variables
