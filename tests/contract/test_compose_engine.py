@@ -13,6 +13,7 @@ from tests.kernel.project_fleet.hosts import Host
 from tests.kernel.project_fleet.networks import Overlay, Routed
 from tests.lab.marks import CURRENT, CURRENT_ID
 
+from overweave.agent.model.releases import make_release_tag
 from overweave.agent.project.state import get_label, get_name
 from overweave.lab.waiting import wait_for
 
@@ -354,7 +355,10 @@ def test_prune_removes_stopped_containers_and_their_images_and_leaves_one_tag(do
     docker.do(f"{UP} --detach")
     docker.await_state("job-1", "Exited")
     assert "conflict" in docker.refuse("docker rmi app-volume")
-    docker.do("for tag in apx:1 apz:1 apy:1; do docker tag app $tag; done; docker system prune -af")
+    docker.do(
+        f"for tag in apx:1 apz:1 apy:1 {make_release_tag('pact', 'x')}; do docker tag app $tag; done; "
+        "docker system prune -af"
+    )
     assert (list(docker.list_entries()), bool(docker.get("/volumes/pact_data"))) == (["web-1"], True)
     assert [tag for tag in docker.list_tags() if tag.startswith("ap")] == ["apz:1"]
 

@@ -177,13 +177,13 @@ def test_release_of_an_outage_is_taken_back_and_the_skipped_host_catches_up(shop
     assert (shop.list_versions("api"), shop.list_findings()) == ({"a": 1, "b": 1}, [])
 
 
-def test_release_is_unusable_without_its_host_or_its_image(shop):
+def test_release_is_unusable_without_its_host_and_not_for_an_image_that_can_be_pulled(shop):
     shop.start().release(db_version=2)
     shop.type("drain c --to b --move-data")
     session = tool.open_session(shop.hosts[:2])
     shop.a.engine.prune()
     assert find_unusable_releases(session, "shop", survey_project(session, "shop")) == {
-        1: "no host that answers has the files of db; no host that answers has the image of api"
+        1: "no host that answers has the files of db"
     }
 
 

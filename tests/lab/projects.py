@@ -16,6 +16,8 @@ OTHER_COMPOSE = os.environ.get("OVERWEAVE_TEST_COMPOSE")
 """A Compose program that replaces that of the hosts, such as the newest from conda-forge."""
 BUILDX = os.environ.get("OVERWEAVE_TEST_BUILDX")
 """A buildx program for the hosts, which have none."""
+DOCKERD = os.environ.get("OVERWEAVE_TEST_DOCKERD")
+"""An engine, such as Docker 29, for the hosts that are switched to the containerd store."""
 SERVER = """\
 x-server: &server
   image: IMAGE
@@ -36,9 +38,11 @@ def create_project_bed(engine, folder):
 
 def use_containerd_store(bed, name):
     """Switch a new host to Docker's other image store. That can't lie on the host's own overlay."""
+    bed.do(name, f"docker save {bed.image} > /root/image.tar; systemctl stop docker docker.socket containerd")
+    for host in (host for host in bed.hosts if DOCKERD and host.name == name):
+        shutil.copy(DOCKERD, f"/proc/{host.pid}/root/usr/sbin/dockerd")
     bed.do(
         name,
-        f"docker save {bed.image} > /root/image.tar; systemctl stop docker docker.socket containerd; "
         "mount -t tmpfs none /var/lib/containerd; mkdir -p /etc/docker; "
         """echo '{"features": {"containerd-snapshotter": true}}' > /etc/docker/daemon.json; """
         "systemctl start docker; docker load < /root/image.tar",

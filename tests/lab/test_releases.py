@@ -154,7 +154,9 @@ def test_services_that_stop_first_are_restored_unless_they_have_data(hosts):
 
     shop.fab("down", "--volumes", "--yes").ok()
     assert (
-        shop.on(1, f"docker images -q overweave-releases:shop.*; docker images -q {hosts.image} | wc -l")
+        shop.on(
+            1, f"docker images -q 0.invalid/overweave-releases:shop.*; docker images -q {hosts.image} | wc -l"
+        )
         == "1\n"
     )
 

@@ -65,6 +65,7 @@ class Engine:
         self.networks: dict[str, Network] = {}
         self.fails_to_start = self.fails_to_pull = False
         self._count, self._loaded = 0, set()
+        self._digests: dict[str, set[str]] = {}
 
     @property
     def stored(self):
@@ -96,7 +97,8 @@ class Engine:
                 key = self.find_image("/".join(name))
                 config = {"Volumes": {target: {} for target in self.list_image_volumes(key)} or None}
                 fields = {"Id": key, "RootFS": {"Layers": [key]}, "Config": config, "Architecture": "amd64"}
-                return fields | {"RepoTags": self._list_tags(key)} if key else None
+                names = {"RepoTags": self._list_tags(key), "RepoDigests": sorted(self._digests.get(key, ()))}
+                return fields | names if key else None
             case ["networks"]:
                 return [network.describe(self.name) for network in self.networks.values()]
             case ["networks", name]:
@@ -219,7 +221,8 @@ class Engine:
 
     def find_image(self, name):
         """Return the ID for a name or an ID; "" if the host lacks it."""
-        return self.images.get(name) or (name if name in self.stored else "")
+        key = next((key for key, names in self._digests.items() if name in names), name)
+        return self.images.get(name) or (key if key in self.stored else "")
 
     def _require_image(self, name):
         if not (key := self.find_image(name)):
@@ -243,7 +246,12 @@ class Engine:
         end = next(
             (mark for end, (mark, _) in VOLUMES.items() if image.partition(":")[0].endswith(end)), "0000"
         )
-        self.images[image] = f"sha256:{hashlib.sha256(image.encode()).hexdigest()[:60]}{end}"
+        # An image's ID also serves as its digest in the registry.
+        name, _, key = image.partition("@")
+        if not key:
+            key = self.images[image] = f"sha256:{hashlib.sha256(image.encode()).hexdigest()[:60]}{end}"
+        self._loaded.add(key)
+        self._digests.setdefault(key, set()).add(f"{name.partition(':')[0]}@{key}")
 
     def _remove_image(self, name):
         key = self._require_image(name)
@@ -251,12 +259,14 @@ class Engine:
         if name == key and others[1:]:
             raise DockerError("conflict: the image is referenced in multiple repositories")
         if name != key and others:
-            del self.images[name]
+            self.images.pop(name, None)
+            self._digests.get(key, set()).discard(name)
             return
         if any(container.image_id == key for container in self.containers):
             raise DockerError(f"conflict: a container is using the image {name}")
         self.images = {tag: own for tag, own in self.images.items() if own != key}
         self._loaded.discard(key)
+        self._digests.pop(key, None)
 
     def prune(self):
         """Do what `docker system prune -af` does. Even an image that is in use keeps only the last of its
@@ -265,6 +275,7 @@ class Engine:
         used = {container.image_id for container in self.containers}
         tags = {key: sorted(self._list_tags(key), key=complete_tag) for key in used}
         self.images, self._loaded = {tag: key for key in used for tag in tags[key][-1:]}, set()
+        self._digests = {key: names for key, names in self._digests.items() if key in used}
 
     def create_volume(self, name, labels=None):
         path = f"{DOCKER_ROOT}/volumes/{name}/_data"

@@ -148,6 +148,7 @@ class ProjectRecord(TypedDict):
     - ``pulled``: by image, the time of the last pull.
     - ``kept_images``: by service, the image in its files, and the tag of the one that it runs instead.
     - ``own_images``: by ID, the names of the images that `up` has built or copied here.
+    - ``pulled_images``: the same for those that it has pulled, and that the host did not have before.
     - ``journal``: by service whose containers are being replaced, those that stay if that is cut off.
     - ``deployed``: the last run that has started a service here.
     """
@@ -167,6 +168,7 @@ class ProjectRecord(TypedDict):
     pulled: dict[str, float]
     kept_images: dict[str, list[str]]
     own_images: dict[str, list[str]]
+    pulled_images: dict[str, list[str]]
     journal: dict[str, list[str]]
     history: History
     deployed: Deployment
@@ -252,6 +254,7 @@ def make_empty_record() -> ProjectRecord:
         pulled={},
         kept_images={},
         own_images={},
+        pulled_images={},
         journal={},
         history=make_empty_history(),
         deployed=Deployment(time=0, who="", folder=""),

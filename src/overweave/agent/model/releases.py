@@ -8,7 +8,12 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
 KEPT_RELEASES = 3
-TAG_REPOSITORY = "overweave-releases"
+TAG_REPOSITORY, FORMER_TAG_REPOSITORY = TAG_REPOSITORIES = (
+    "0.invalid/overweave-releases",
+    "overweave-releases",
+)
+"""`docker image prune --all` leaves an image that is in use only the last of its names, in the order of the
+alphabet. So ours comes first, and no registry has it. Format 1 had the other."""
 UP, ROLLBACK, DRAIN, UNDRAIN, FAIL_OVER, UNDO = "up", "rollback", "drain", "undrain", "fail-over", "undo"
 """The kinds of change."""
 
@@ -86,6 +91,7 @@ class History(TypedDict):
     - ``running``: each service's version after the last run that has ended well.
     - ``unfinished``: the services that a later run has begun to change, and ``attempts`` those runs.
     - ``has_returned``: the last run that has ended well took a kept release, and not the user's files.
+    - ``references``: by the content of an image, its names with a registry's digest.
     """
 
     serial: int
@@ -97,6 +103,7 @@ class History(TypedDict):
     unfinished: list[str]
     attempts: dict[str, Attempt]
     has_returned: bool
+    references: dict[str, list[str]]
 
 
 def make_empty_history() -> History:
@@ -110,6 +117,7 @@ def make_empty_history() -> History:
         unfinished=[],
         attempts={},
         has_returned=False,
+        references={},
     )
 
 
@@ -175,3 +183,9 @@ def collect_image_contents(versions: Iterable[Version]) -> set[str]:
 def make_release_tag(project: str, content: str) -> str:
     """Return the name that keeps an image of a release from being pruned or dropped."""
     return f"{TAG_REPOSITORY}:{project[:100]}.{content[-12:]}"
+
+
+def spell_former_tag(name: str) -> str:
+    """Return a release's tag as format 1 had it; "" for any other name."""
+    repository, _, tag = name.partition(":")
+    return f"{FORMER_TAG_REPOSITORY}:{tag}" if repository == TAG_REPOSITORY else ""

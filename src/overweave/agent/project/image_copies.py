@@ -2,56 +2,56 @@
 
 from __future__ import annotations
 
-import contextlib
-import io
-import json
-import os
 import re
 from itertools import takewhile
+from typing import Any
 
 from overweave.agent.model.needs import ImageDescription
-from overweave.agent.model.placement import STATE_FOLDER
 
-from .frames import CHUNK_BYTES, DATA, END, Failure, send_frame
-from .images import digest_content, inspect_image, list_layers, record_build
-from .logins import run_with_logins
-from .project import HostProject, receive_input, run_program, send_output, start_program
+from .frames import Failure
+from .image_identity import digest_content, inspect_image, list_layers, list_references, read_image
+from .image_store import is_whole
+from .images import pull_by_digest, record_build, tag_image
+from .project import HostProject, receive_input
 
 
 def describe_image(project: HostProject, image: str) -> ImageDescription:
-    if not (found := project.engine.get(f"/images/{image}/json")):
+    if not (found := read_image(project, image)):
         raise Failure(f"the image {image} is gone")
     return {
         "id": found["Id"],
         "content": digest_content(found),
         "layers": list_layers(found),
         "platform": "/".join(filter(None, map(found.get, ("Os", "Architecture", "Variant")))),
-        "references": found.get("RepoDigests") or [],
+        "references": list_references(project, found),
     }
 
 
-def find_image(
-    project: HostProject, tag: str, wanted: ImageDescription, digest: str, may_pull: bool
-) -> int | None:
-    """Tag the wanted image and return None, if the host has it or can pull it. Otherwise, return how many of
-    its first layers are here."""
-    if _tag_if_wanted(project, tag, tag, wanted, digest):
-        return None
-    known = 0
-    for entry in project.engine.get("/images/json"):
-        if image := project.engine.get(f"/images/{entry['Id']}/json"):
-            if digest_content(image) == wanted["content"]:
-                _tag_if_wanted(project, image["Id"], tag, wanted, digest)
-                return None
-            known = max(known, _count_common_layers(list_layers(image), wanted["layers"]))
-    for reference in wanted["references"][:2] if may_pull else ():
-        # The containerd store also lists digests that no registry has.
-        with contextlib.suppress(Failure):
-            command = ("docker", "pull", f"--platform={wanted['platform']}", "--", reference)
-            run_with_logins("the image can't be pulled", *command, user_first=True)
-            if _tag_if_wanted(project, reference, tag, wanted, digest):
-                return None
-    return known
+def find_image(project: HostProject, tag: str, wanted: ImageDescription, digest: str) -> int | None:
+    """Tag the wanted image and return None, if the host has it or can pull one of its references. Otherwise,
+    return how many of its first layers are here."""
+    if inspect_image(project, tag).content != wanted["content"]:
+        entries = project.engine.get("/images/json")
+        images = [image for entry in entries if (image := read_image(project, entry["Id"]))]
+        same = (image for image in images if digest_content(image) == wanted["content"])
+        try:
+            if found := next((image for image in same if _can_run(project, image)), None):
+                tag_image(project, found["Id"], tag)
+            else:
+                pull_by_digest(project, wanted["references"], wanted["platform"], wanted["content"], tag)
+        except Failure:
+            others = (list_layers(image) for image in images if digest_content(image) != wanted["content"])
+            return max((_count_common_layers(layers, wanted["layers"]) for layers in others), default=0)
+    if digest:
+        record_build(project, tag, digest)
+    return None
+
+
+def _can_run(project: HostProject, image: Any) -> bool:
+    """Return whether an image is whole, or has been unpacked. One without a name may be left of a copy that
+    was cut off."""
+    has_name = any(not tag.startswith("<none>") for tag in image["RepoTags"] or ())
+    return has_name or is_whole(project, image["Id"], image["Architecture"])
 
 
 def _count_common_layers(one: list[str], other: list[str]) -> int:
@@ -59,58 +59,22 @@ def _count_common_layers(one: list[str], other: list[str]) -> int:
     return len(list(takewhile(lambda pair: pair[0] == pair[1], zip(one, other))))
 
 
-def _tag_if_wanted(project: HostProject, image: str, tag: str, wanted: ImageDescription, digest: str) -> bool:
-    if inspect_image(project, image).content != wanted["content"]:
-        return False
-    if image != tag:
-        run_program(f"the image {tag} can't be tagged", "docker", "tag", image, tag)
-    if digest:
-        record_build(project, tag, digest)
-    return True
-
-
-def send_image(project: HostProject, image: str, skipped: int) -> None:
-    """Stream an image's archive, without its first ``skipped`` layers. One that is saved by its ID moves no
-    tag when it is loaded."""
-    command = (f"the image {image} can't be read", "docker", "save", "--", image)
-    if not skipped:
-        send_output(*command)
-        return
-    # Imported late: few requests need them.
-    import tarfile
-    import tempfile
-
-    # The list of the layers comes after them.
-    with tempfile.TemporaryFile(dir=STATE_FOLDER if os.path.isdir(STATE_FOLDER) else "/var/tmp") as spool:  # noqa: S108
-        with start_program(*command, stdout=spool):
-            pass
-        spool.seek(0)
-        with tarfile.open(fileobj=spool) as whole:
-            layers = json.load(whole.extractfile("manifest.json") or io.BytesIO())[0]["Layers"]
-            omitted = {*layers[:skipped]} - {*layers[skipped:]}
-            with tarfile.open(fileobj=_FrameWriter(), mode="w|", bufsize=CHUNK_BYTES) as part:  # type: ignore[call-overload]
-                for member in (member for member in whole if member.name not in omitted):
-                    part.addfile(member, whole.extractfile(member) if member.isfile() else None)
-    send_frame(END)
-
-
-class _FrameWriter:
-    def write(self, data: bytes) -> None:
-        send_frame(DATA, data)
-
-
 def receive_image(
-    project: HostProject, tag: str, wanted: ImageDescription, digest: str, is_whole: bool
+    project: HostProject, tag: str, wanted: ImageDescription, digest: str, skipped: int
 ) -> bool:
-    """Load an archive, and move the tag only if the result is the wanted image. Return False if the archive
-    lacked layers that are needed after all."""
+    """Load an archive, and move the tag only if the result is the wanted image. Return False if some of the
+    ``skipped`` layers are needed after all."""
     failure = f"the image {tag} can't be loaded"
-    output = receive_input(failure if is_whole else "", "docker", "load", "--quiet")
+    output = receive_input("" if skipped else failure, "docker", "load", "--quiet")
     # The containerd store reports that it can't unpack an image, and exits with 0.
     loaded = "Error unpacking" not in output and re.search(r"Loaded image(?: ID)?: (\S+)", output)
-    if loaded and _tag_if_wanted(project, loaded[1], tag, wanted, digest):
-        record_build(project, tag, digest)
-        return True
-    if is_whole:
+    image = inspect_image(project, loaded[1]) if loaded else None
+    if not image or image.content != wanted["content"]:
+        if skipped:
+            return False
         raise Failure(f"{failure}: the copy differs from its source", output)
-    return False
+    if skipped and not is_whole(project, image.id, image.architecture):
+        return False
+    tag_image(project, image.id, tag)
+    record_build(project, tag, digest)
+    return True

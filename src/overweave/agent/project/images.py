@@ -1,12 +1,9 @@
-"""Describes, pulls and builds images."""
+"""Pulls and builds images."""
 
 from __future__ import annotations
 
-import hashlib
-import json
-import os
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.needs import BuildOrder, HostImage
 from overweave.agent.model.placement import SCRATCH_FOLDER
@@ -14,58 +11,81 @@ from overweave.agent.model.shipping import (
     FileRow,
 )
 
+from .frames import Failure
+from .image_identity import inspect_image
 from .logins import run_with_logins
-from .project import HostProject
+from .project import HostProject, run_program
 from .scratch import receive_scratch_files
-from .state import parse_time
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-SETTINGS = (
-    *("Cmd", "Entrypoint", "Env", "ExposedPorts", "Healthcheck", "Labels", "OnBuild", "Shell"),
-    *("StopSignal", "User", "Volumes", "WorkingDir"),
-)
-"""Engines differ in the other fields of an image's ``Config``, and in how they print an empty one."""
-
-
-def list_layers(image: Any) -> list[str]:
-    return list(image["RootFS"].get("Layers") or ())
-
-
-def digest_content(image: Any) -> str:
-    """Return the ``content`` of a `HostImage` from the engine's description; "" for None."""
-    if not image:
-        return ""
-    settings = {key: value for key, value in (image["Config"] or {}).items() if key in SETTINGS and value}
-    text = json.dumps([list_layers(image), settings], sort_keys=True)
-    return f"{image['Architecture']}:{hashlib.sha256(text.encode()).hexdigest()}"
-
-
-def inspect_image(project: HostProject, name: str) -> HostImage:
-    """Return the image with a name or an ID."""
-    if not (image := project.engine.get(f"/images/{name}/json")):
-        return HostImage()
-    # A pull does not set this time in every kind of store.
-    tagged = (image.get("Metadata") or {}).get("LastTagTime") or ""
-    fetched = max(project.record["pulled"].get(name, 0), parse_time(tagged) if tagged > "1971" else 0)
-    declared = (image["Config"] or {}).get("Volumes") or ()
-    volumes = tuple(sorted(os.path.normpath(os.path.join("/", target)) for target in declared))
-    return HostImage(image["Id"], digest_content(image), image.get("Created") or "", fetched, volumes)
+MAX_REFERENCES = 3
 
 
 def list_image_volumes(project: HostProject, image: str) -> Sequence[str]:
     return inspect_image(project, image).volumes
 
 
-def pull_image(project: HostProject, image: str, platform: str) -> None:
-    options = [f"--platform={platform}"] if platform else []
-    run_with_logins(
-        f"the image {image} can't be pulled", "docker", "pull", *options, "--", image, user_first=True
-    )
+def pull_image(project: HostProject, image: str, platform: str, references: Sequence[str]) -> None:
+    """Pull an image: by one of these ``references`` if the registry has it, and else by its name."""
+    try:
+        pull_by_digest(project, references, platform, "", image)
+    except Failure:
+        _pull_name(project, image, platform)
     project.record["pulled"][image] = time.time()
     project.record["built"].pop(image, None)
     project.save_record()
+
+
+def pull_by_digest(
+    project: HostProject, references: Sequence[str], platform: str, content: str, tag: str
+) -> None:
+    """Pull the first of these names that gives this ``content``, or any for "", and tag the image. Raises
+    `Failure`."""
+    failure = Failure(f"no registry is known to have the image {tag}")
+    for reference in references[:MAX_REFERENCES]:
+        try:
+            image = _pull_name(project, reference, platform)
+        except Failure as e:
+            failure = e
+            continue
+        if content in ("", image.content):
+            tag_image(project, image.id, tag)
+            return
+        failure = Failure(f"the registry has another image as {reference} than the one that is needed")
+    raise failure
+
+
+def _pull_name(project: HostProject, name: str, platform: str) -> HostImage:
+    """Pull an image, and note it as ours if the host did not have it."""
+    before = {entry["Id"] for entry in project.engine.get("/images/json")}
+    former = inspect_image(project, name).id
+    options = [f"--platform={platform}"] if platform else []
+    run_with_logins(
+        f"the image {name} can't be pulled", "docker", "pull", *options, "--", name, user_first=True
+    )
+    image = inspect_image(project, name)
+    if image.id not in before:
+        project.record["pulled_images"].setdefault(image.id, [])
+    _note_name(project, image.id, name, former)
+    return image
+
+
+def tag_image(project: HostProject, image_id: str, tag: str) -> None:
+    former = inspect_image(project, tag).id
+    run_program(f"the image {tag} can't be tagged", "docker", "tag", image_id, tag)
+    _note_name(project, image_id, tag, former)
+
+
+def _note_name(project: HostProject, image_id: str, name: str, former: str) -> None:
+    """Record the name of an image that we have pulled, unless somebody else had given that name to the
+    ``former`` image."""
+    pulled = project.record["pulled_images"]
+    if image_id in pulled:
+        if not former or name in (*pulled.get(former, ()), *project.record["own_images"].get(former, ())):
+            pulled[image_id] = sorted({*pulled[image_id], name})
+        project.save_record()
 
 
 def build_images(

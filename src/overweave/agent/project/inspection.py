@@ -18,7 +18,7 @@ from overweave.agent.model.data_keys import (
     parse_key,
 )
 from overweave.agent.model.health import HostHealth
-from overweave.agent.model.needs import Inputs, Needs, Ports
+from overweave.agent.model.needs import HostImage, Inputs, Needs, Ports
 from overweave.agent.model.placement import (
     LEFT,
     Drain,
@@ -27,12 +27,11 @@ from overweave.agent.model.placement import (
     is_anonymous,
     locate_mount,
 )
-from overweave.agent.model.releases import History
 from overweave.agent.model.shipping import WRITABLE
 
 from .evidence import read_last_words
 from .frames import NEED, read_chunks, send_frame
-from .images import inspect_image
+from .image_identity import inspect_container_image, inspect_image
 from .places import ANONYMOUS_NAME, DataReport, index_mounts, inspect_data, list_data_keys, observe_data
 from .ports import describe_holder, find_port_holders, is_listening, list_missing_addresses
 from .project import ENVIRONMENT, HostProject, get_login_home
@@ -89,10 +88,6 @@ class ProjectReport(NeedsReport):
     addresses: AddressSurvey
 
 
-def read_history(project: HostProject) -> History:
-    return project.record["history"]
-
-
 def survey_projects(project: HostProject, with_health: bool = False) -> Survey:
     """Return the records and the containers of all projects, and on request how they are doing."""
     records, damage = read_records()
@@ -121,11 +116,17 @@ def _observe_health(
 
 
 def _describe_containers(project: HostProject, entries: list[Any]) -> list[ServiceContainer]:
-    contents = {key: inspect_image(project, key).content for key in {entry["ImageID"] for entry in entries}}
+    images = _inspect_used_images(project, entries)
     return [
-        describe_container(project.engine, entry)._replace(image_content=contents[entry["ImageID"]])
+        describe_container(project.engine, entry)._replace(image_content=images[entry["ImageID"]].content)
         for entry in entries
     ]
+
+
+def _inspect_used_images(project: HostProject, entries: list[Any]) -> dict[str, HostImage]:
+    """Return the containers' images, by the IDs that the containers have for them."""
+    users = {entry["ImageID"]: entry for entry in entries}
+    return {key: inspect_container_image(project, entry) for key, entry in users.items()}
 
 
 class _UserFiles:
@@ -213,12 +214,15 @@ def inspect_project(
         if key in record["data"] or (is_anonymous(key) and parse_key(key).service in placed)
     )
     observe_data(project, [key for key in own if not states[key]["loss"]])
-    images = [*images, *(tag for _, tag in record["kept_images"].values()), *(e["ImageID"] for e in entries)]
+    images = [*images, *(tag for _, tag in record["kept_images"].values())]
     return {
         "record": record,
         "containers": _describe_containers(project, entries),
         "data": states,
-        "images": {image: inspect_image(project, image) for image in {*images}},
+        "images": {
+            **{image: inspect_image(project, image) for image in {*images}},
+            **_inspect_used_images(project, entries),
+        },
         "inputs": {name: digest_inputs(project, **arguments) for name, arguments in inputs.items()},
         "named_images": {get_label(entry, "service"): _read_image_name(project, entry) for entry in entries},
         "conflicts": conflicts,

@@ -16,7 +16,7 @@ from overweave.agent.model.shipping import (
 )
 
 from .frames import NEED, Failure, read_chunks, send_frame
-from .images import inspect_image
+from .image_identity import inspect_image
 from .origins import read_signature
 from .project import HostProject
 from .saved_contents import ContentStore, locate_contents

@@ -38,14 +38,15 @@ from .data import (
 )
 from .files import compare_files, copy_files, delete_unused_files
 from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
-from .image_copies import describe_image, find_image, receive_image, send_image
-from .images import build_images, list_image_volumes, pull_image
-from .inspection import inspect_project, read_history, survey_projects
+from .image_archives import send_image
+from .image_copies import describe_image, find_image, receive_image
+from .images import build_images, list_image_volumes, pull_by_digest, pull_image
+from .inspection import inspect_project, survey_projects
 from .kept_files import inspect_releases, receive_snapshot
 from .one_offs import find_release_image, list_one_offs, remove_one_offs, run_service
 from .project import HostProject, RememberingEngine, create_root, lock_records
 from .records import mark_host, read_drain, update_record
-from .releases import update_history
+from .releases import read_history, update_history
 from .replacement import settle_updates
 from .restore import restore_backup
 from .saved_contents import replace_links
@@ -110,6 +111,7 @@ WRITING: tuple[Any, ...] = (
     verify_files,
     build_images,
     pull_image,
+    pull_by_digest,
     find_image,
     receive_image,
     copy_files,

@@ -12,7 +12,7 @@ from overweave.agent.model.releases import make_release_tag
 
 from .console import attach_program
 from .frames import Failure
-from .images import inspect_image
+from .image_identity import inspect_image
 from .overrides import override_services
 from .project import ENVIRONMENT, HostProject, run_program
 from .state import describe_container, get_label

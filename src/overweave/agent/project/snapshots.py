@@ -25,7 +25,7 @@ from overweave.agent.model.shipping import (
 
 from .file_actions import enter_parent
 from .frames import CHUNK_BYTES, DATA, END, NOTE, send_frame
-from .images import inspect_image
+from .image_identity import inspect_container_image, inspect_image
 from .origins import read_signature
 from .project import HostProject, write_durably
 from .saved_contents import CONTENTS_FOLDER, NO_LINKS_MARK, ContentStore, locate_contents, locate_releases
@@ -123,14 +123,14 @@ def _describe_version(project: HostProject, service: str, images: Sequence[str])
         for path, entry in sorted(project.manifest.items())
         if is_within(path, source)
     ]
-    named = {image: image for image in images}
+    contents = {image: inspect_image(project, image).content for image in images}
     if entries:
-        named[""] = entries[0]["ImageID"]
+        contents[""] = inspect_container_image(project, entries[0]).content
     return {
         "settings": digest_settings(last["settings"], last["content"]),
         "files": hashlib.sha256(json.dumps(files).encode()).hexdigest(),
         "has_ended": {entry["State"] for entry in entries} == {"exited"},
-        "images": {key: inspect_image(project, name).content for key, name in named.items()},
+        "images": contents,
     }
 
 

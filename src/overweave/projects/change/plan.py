@@ -26,7 +26,8 @@ from overweave.projects.data.stages import join_data_stages
 from overweave.projects.data.transfers import Convoy, plan_convoys
 from overweave.projects.hosts.drain import plan_mark
 from overweave.projects.hosts.staying import find_staying
-from overweave.projects.images.steps import BuildImages, CopyImage, PullServiceImage, UploadServiceImage
+from overweave.projects.images.kept import ImagesMissing
+from overweave.projects.images.steps import IMAGE_STEPS
 from overweave.projects.planning.decisions import Decisions, Surroundings, decide_project
 from overweave.projects.planning.intent import Intent
 from overweave.projects.planning.obstacles import find_double_claims, list_claims
@@ -98,7 +99,7 @@ class ChangePlan:
     @property
     def needs_room(self) -> bool:
         """Whether hosts get packages, images or data, so that a full disk is worth a warning beforehand."""
-        kinds = InstallCompose, InstallBuildx, BuildImages, CopyImage, PullServiceImage, UploadServiceImage
+        kinds = InstallCompose, InstallBuildx, *IMAGE_STEPS
         brings_files = any(isinstance(step, kinds) for step in self.plan.steps)
         return brings_files or not self.is_complete or any(project.moving for project in self.projects)
 
@@ -261,7 +262,14 @@ def _decide_order(session: Session, order: Order, states: States, around: Surrou
 def _plan_steps(session: Session, decisions: Decisions, convoy: Convoy) -> ProjectPlan:
     bundle, states = decisions.bundle, decisions.states
     packer = Packer(decisions, resolve_guests(session, bundle, list_guests(decisions)))
-    project = plan_project(packer, compare_shipments(session, bundle, states, packer.shipments), convoy)
+    try:
+        project = plan_project(packer, compare_shipments(session, bundle, states, packer.shipments), convoy)
+    except ImagesMissing as e:
+        # Only now is it known which services start. No registry is asked for the images of the others.
+        if {*e.services} <= {*decisions.intent.restored}:
+            raise
+        intent = replace(decisions.intent, restored={*decisions.intent.restored, *e.services})
+        return _plan_steps(session, decide_project(bundle, states, intent, decisions.around), convoy)
     for image, archive in require_step_archives(project.preparation.steps).items():
         verify_archive(image, archive)
     return project

@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from overweave.agent.model.needs import HostImage
+from overweave.agent.model.needs import ARCHITECTURES, HostImage
 from overweave.projects.reading.model import Bundle, PullPolicy
 from overweave.projects.survey.facts import States
-
-ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "i386": "386", "armhf": "arm", "armel": "arm"}
 
 
 class Need(NamedTuple):
@@ -26,15 +24,16 @@ class Need(NamedTuple):
     runs: bool = False
     platform: str = ""
 
+    @property
+    def architecture(self) -> str:
+        """The image's, in Docker's words."""
+        wanted = (*self.platform.lower().split("/")[1:2], self.machine)[0]
+        return ARCHITECTURES.get(wanted, wanted)
+
     def find_image(self, states: States, host: str, name: str = "") -> HostImage:
         """Return what a host has under the image's name or another, unless it is for another platform."""
         found = states[host].get_image(name or self.image)
-        wanted = self.platform.lower().split("/")[1:2]
-        return (
-            found
-            if not wanted or ARCHITECTURES.get(wanted[0], wanted[0]) == found.architecture
-            else HostImage()
-        )
+        return found if "/" not in self.platform or found.architecture == self.architecture else HostImage()
 
     def is_due(self, states: States, now: float, *, pull: bool) -> bool:
         """Return whether the registry is to be asked for a newer image."""

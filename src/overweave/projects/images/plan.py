@@ -10,19 +10,22 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from overweave.agent.model.needs import HostImage
 from overweave.agent.model.releases import Version, make_release_tag
-from overweave.core.errors import Refused
+from overweave.core.errors import Refused, raise_refusals
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Images
 from overweave.projects.planning.shipment import pack_builds
 from overweave.projects.reading.model import Build, Bundle, PullPolicy
+from overweave.projects.releases.history import find_history
 from overweave.projects.survey.facts import States
 from overweave.remote.steps import Stage, Step
 
 from .builders import choose_builders
+from .kept import ImagesMissing, Published, find_in_registry, find_on_hosts
 from .needs import Need, list_needs
 from .running import Source, find_kept_tag, find_source, find_tagged_image
-from .steps import BuildImages, CopyImage, PullServiceImage, UploadServiceImage
+from .steps import BuildImages, CopyImage, PullKeptImage, PullServiceImage, UploadServiceImage
 
 Key = tuple[str, str]
 """An image and a processor architecture."""
@@ -50,12 +53,9 @@ class ImagePlan:
     notes: list[str] = field(default_factory=list)
 
     def require_images(self, starting: Collection[str]) -> None:
-        """Raise `Refused` if a service is to start, and its image is missing."""
-        if names := sorted(self.missing.intersection(starting)):
-            raise Refused(
-                f"no host has the image that {', '.join(names)} had then",
-                hint="check out that release, and run `overweave up`",
-            )
+        """Raise `ImagesMissing` if a service is to start, and its image is missing."""
+        if names := self.missing.intersection(starting):
+            raise ImagesMissing(names)
 
     def get_image(self, bundle: Bundle, host: str, service: str) -> str:
         return self.tags[host].get(service, [bundle.services[service].image])[-1]
@@ -75,8 +75,8 @@ class ImagePlanner:
     """``moving`` has the source and the target of each service that moves with its data. ``can_build`` says
     whether a host has all that some builds need. A ``pinned`` service gets the images of that version. A tag
     goes back to one of those if we have built or copied it, or if the run ``moves_tags_back`` after a
-    failure. The ``refetched`` services take another image if no host has theirs. The user has named the
-    ``builders``."""
+    failure. If no host has the image of one of the ``restored`` services, it is pulled by its digest. The
+    ``refetched`` ones take another if that fails. The user has named the ``builders``."""
 
     bundle: Bundle
     states: States
@@ -88,6 +88,7 @@ class ImagePlanner:
     now: float
     pinned: Mapping[str, Version] = field(default_factory=dict)
     moves_tags_back: bool = False
+    restored: Collection[str] = ()
     refetched: Collection[str] = ()
     builders: Sequence[str] = ()
 
@@ -98,6 +99,7 @@ class ImagePlanner:
         self._claims: dict[tuple[str, str], str] = {}
         self._renewed: dict[Key, int] = {}
         """The round in which an image is pulled or built."""
+        self._refusals: list[Refused] = []
         needs = list(list_needs(self.bundle, self.states, self.places))
         built = [need for need in needs if need.image in self.bundle.builds]
         self._builders = choose_builders(
@@ -107,6 +109,7 @@ class ImagePlanner:
         order = list(self.bundle.builds)
         for key in sorted(by_image, key=lambda key: order.index(key[0]) if key[0] in order else -1):
             self._plan_image(key, by_image[key])
+        raise_refusals(self._refusals)
         for _, current in sorted(self._rounds.items()):
             builds = (
                 self._make_build_step(host, list(found.values())) for host, found in current.builds.items()
@@ -142,7 +145,10 @@ class ImagePlanner:
             self._plan.missing.update(need.service for need in lacking if need.service not in self.refetched)
             if not (needs := [need for need in lacking if need.service in self.refetched]):
                 return
-            self._plan.notes.append(f"no host has the {key[0]} that {needs[0].service} ran, so it may differ")
+            unless = " unless the registry still has it" if self._list_references(needs) else ""
+            self._plan.notes.append(
+                f"no host has the {key[0]} that {needs[0].service} ran, so it may differ{unless}"
+            )
         build = self.bundle.builds.get(key[0])
         if build:
             needs = [need._replace(policy=build.policy) for need in needs]
@@ -164,24 +170,19 @@ class ImagePlanner:
             if source and need not in following:
                 self._plan_same_image(need, source)
 
-    def _find_pinned(self, need: Need, contents: Sequence[str]) -> Source | None:
-        """Return a host that has an image with one of these contents, if possible one that needs it."""
-        alike = [host for host, state in self.states.items() if state.machine == need.machine]
-        tags = [make_release_tag(self.bundle.name, content) for content in contents]
-        for host in (*need.hosts, *alike):
-            in_use = (container.image_id for container in self.states[host].list_containers(need.service))
-            for name in (need.image, *tags, *in_use):
-                if (image := need.find_image(self.states, host, name)).content in contents:
-                    return Source(host, image)
-        return None
-
     def _plan_pinned(self, need: Need, others: Sequence[Need]) -> bool:
-        """Give a need's hosts the image of a kept version, and ask no registry. Return False if no host has
-        it."""
-        need = need._replace(policy=PullPolicy("never"))
-        contents = self.pinned[need.service]["images"].get("" if need.runs else need.image, [])
-        source = self._find_pinned(need, contents) if contents else find_source(self.states, need, others, {})
-        if not source:
+        """Give a need's hosts the image of a kept version. No registry is asked for one that a host has.
+        Return False if it can't be had."""
+        contents, local = self._list_contents(need), need._replace(policy=PullPolicy("never"))
+        if contents:
+            source = find_on_hosts(self.bundle.name, self.states, need, contents)
+        else:
+            source = find_source(self.states, local, others, {})
+        if source:
+            need = local
+        elif need.service in self.restored and (published := self._find_published(need)):
+            source = self._plan_kept_pull(need, published)
+        else:
             return False
         is_ours = source.image.id in self.states[source.host].record["own_images"]
         if not (contents and (is_ours or self.moves_tags_back or not need.runs)):
@@ -196,6 +197,27 @@ class ImagePlanner:
             else:
                 self._plan_copy(need, source, host, need.image)
         return True
+
+    def _list_contents(self, need: Need) -> list[str]:
+        return self.pinned[need.service]["images"].get("" if need.runs else need.image, [])
+
+    def _find_published(self, need: Need) -> Published | None:
+        if self.archives.find_archive(need.image):
+            return None
+        references = find_history(self.states)["references"]
+        return find_in_registry(self.bundle, self.states, need, self._list_contents(need), references)
+
+    def _list_references(self, needs: Sequence[Need]) -> list[str]:
+        """Return the names with a digest under which a registry may have the kept image of some needs."""
+        found = (self._find_published(need) for need in needs if need.service in self.pinned)
+        return [name for published in found if published for name in published.names if "@" in name]
+
+    def _plan_kept_pull(self, need: Need, published: Published) -> Source:
+        host, fetches = need.hosts[0], self._rounds.setdefault(-1, _Round()).fetches
+        step = PullKeptImage(host, "no host has it", self.bundle.remote, need.image, need.platform, published)
+        fetches += [step] * (step not in fetches)
+        tag = make_release_tag(self.bundle.name, published.content)
+        return Source(host, HostImage(tag, published.content))
 
     def _is_claimed(self, host: str, name: str, source: Source) -> bool:
         """Return whether another service of the run needs a name to mean another image."""
@@ -220,12 +242,11 @@ class ImagePlanner:
             current.fetches += (UploadServiceImage(host, why, image, archive) for host in hosts)
             return
         if machine and not any(need.policy.may_pull for need in needs):
-            raise Refused(
-                f"no host has the image {image} of {needs[0].service}, and it may not be pulled",
-                hint="leave --no-build out"
-                if self.bundle.services[needs[0].service].has_build
-                else "load it on one of the hosts, or change the `pull_policy`",
-            )
+            problem = f"no host has the image {image} of {needs[0].service}, and it may not be pulled"
+            hint = "load it on one of the hosts, or change the `pull_policy`"
+            has_build = self.bundle.services[needs[0].service].has_build
+            self._refusals.append(Refused(problem, hint="leave --no-build out" if has_build else hint))
+            return
         source, otherwise, may_keep = self._builders[machine] if build else hosts[0], None, False
         if build:
             is_outdated = source in self._list_built(key) and source not in self._list_built(
@@ -234,12 +255,15 @@ class ImagePlanner:
             may_keep = bool(self.states[source].get_image(image).id) and not is_outdated
             otherwise = None if may_keep or build.error else self._make_build_step(source, [build])
         platform = next(filter(None, (need.platform for need in needs)), "")
+        references = self._list_references(needs)
         current.fetches.append(
-            PullServiceImage(source, why, self.bundle.remote, image, platform, otherwise, may_keep)
+            PullServiceImage(
+                source, why, self.bundle.remote, image, platform, otherwise, may_keep, references
+            )
         )
         for host in (host for host in hosts if host != source):
             current.copies[host, image] = CopyImage(
-                host, "all hosts run the same", self.bundle.remote, source, image, image, True
+                host, "all hosts run the same", self.bundle.remote, source, image, image, image
             )
 
     def _plan_same_image(self, need: Need, source: Source, *, is_pinned: bool = False) -> None:
@@ -288,7 +312,8 @@ class ImagePlanner:
                 source = Source(host, own)
             may_pull = need.policy.may_pull and not self.archives.find_archive(need.image)
             why = f"{need.service} has it there"
-            step = CopyImage(host, why, self.bundle.remote, source.host, source.image.id, tag, may_pull)
+            origin = need.image if may_pull else ""
+            step = CopyImage(host, why, self.bundle.remote, source.host, source.image.id, tag, origin)
             # This comes first: a pull could make the source's store drop the image.
             self._rounds.setdefault(-1, _Round()).copies.setdefault((host, tag), step)
             self._plan.changed.add((host, tag))
@@ -328,7 +353,7 @@ class ImagePlanner:
                     source,
                     image,
                     image,
-                    False,
+                    "",
                     build.digest,
                 )
 
@@ -341,9 +366,9 @@ class ImagePlanner:
             if base in self.bundle.builds or "@" in base or self.states[builder].get_image(base).id:
                 continue
             if source := next((host for host in hosts if self.states[host].get_image(base).id), ""):
-                may_pull = base in self.states[source].record["pulled"]
+                origin = base if base in self.states[source].record["pulled"] else ""
                 why = f"{build.images[0]} is built on it"
-                step = CopyImage(builder, why, self.bundle.remote, source, base, base, may_pull)
+                step = CopyImage(builder, why, self.bundle.remote, source, base, base, origin)
                 self._rounds.setdefault(-1, _Round()).copies.setdefault((builder, base), step)
 
     def _has_new_base(self, builder: str, build: Build) -> bool:

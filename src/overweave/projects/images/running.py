@@ -64,5 +64,6 @@ def find_source(
 
 def _is_retagged(states: States, need: Need, source: Source) -> bool:
     """Return whether somebody has given the name to another image, which Compose would now take."""
-    containers = states[source.host].list_containers(need.service)
-    return need.runs and any(container.image_id != source.image.id for container in containers)
+    state = states[source.host]
+    contents = {state.get_image(c.image_id).content for c in state.list_containers(need.service)}
+    return need.runs and bool(contents - {source.image.content})

@@ -6,8 +6,10 @@ from collections.abc import Sequence
 from dataclasses import field
 
 from overweave.agent.model.needs import BuildOrder
-from overweave.agent.project.image_copies import describe_image, find_image, receive_image, send_image
-from overweave.agent.project.images import build_images, pull_image
+from overweave.agent.model.releases import make_release_tag
+from overweave.agent.project.image_archives import send_image
+from overweave.agent.project.image_copies import describe_image, find_image, receive_image
+from overweave.agent.project.images import build_images, pull_by_digest, pull_image
 from overweave.core.errors import ConnectionProblem, Interrupted, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
@@ -17,6 +19,8 @@ from overweave.projects.steps.base import ProjectStep, explain_failure
 from overweave.remote.steps.base import no_undo
 from overweave.remote.steps.context import StepContext
 from overweave.remote.steps.engine import ProvideImage
+
+from .kept import Published, select_references
 
 
 @frozen
@@ -51,12 +55,13 @@ class BuildImages(ProjectStep):
 @frozen
 class PullServiceImage(ProjectStep):
     """Pull an image. As in Compose, a failure does not stop a service with `build:`: ``otherwise`` builds
-    its image, or the host ``may_keep`` the one that it has."""
+    its image, or the host ``may_keep`` the one that it has. The ``references`` are tried before the name."""
 
     image: str
     platform: str
     otherwise: BuildImages | None = None
     may_keep: bool = False
+    references: Sequence[str] = ()
 
     def __str__(self) -> str:
         return f"pull {self.image}{', or else build it' if self.otherwise else ''}"
@@ -66,7 +71,7 @@ class PullServiceImage(ProjectStep):
             with explain_failure(
                 "no service was replaced. Check the name; for a private image, run `docker login` on the host"
             ):
-                self._call(context, pull_image, image=self.image, platform=self.platform)
+                self._call(context, pull_image, self.image, self.platform, self.references)
         except (ConnectionProblem, Interrupted):
             raise
         except OverweaveError as e:
@@ -81,37 +86,61 @@ class PullServiceImage(ProjectStep):
 
 
 @frozen
+class PullKeptImage(ProjectStep):
+    """Pull the very image that a kept release had as ``image``, and give it the release's tag."""
+
+    image: str
+    platform: str
+    published: Published
+
+    def __str__(self) -> str:
+        return f"pull the {self.image} of that release"
+
+    def run(self, context: StepContext) -> None:
+        content, names = self.published
+        with explain_failure(
+            "no service was replaced. Run the same command when the registry answers, or check out that "
+            "release, and run `overweave up`"
+        ):
+            tag = make_release_tag(self.project.name, content)
+            self._call(context, pull_by_digest, names, self.platform, content, tag)
+
+
+@frozen
 class CopyImage(ProjectStep):
     """Let ``tag`` name what ``image``, a name or an ID, is on the ``source``.
 
-    The host takes it from the registry if it ``may_pull``, and else gets the layers that it lacks.
+    The host takes it by its digest from the repository of ``origin``, if that is not "", and else gets the
+    layers that it lacks.
     ``digest`` is that of a build's sources.
     """
 
     source: str
     image: str
     tag: str
-    may_pull: bool
+    origin: str
     digest: str = ""
 
     def __str__(self) -> str:
         if self.source == self.host:
             return f"let {self.tag} name an image that it has kept"
-        return f"{'get' if self.may_pull else 'copy'} the image {self.tag} from {self.source}"
+        return f"{'get' if self.origin else 'copy'} the image {self.tag} from {self.source}"
 
     def run(self, context: StepContext) -> None:
         wanted = self.project.call(context, self.source, describe_image, image=self.image)
+        wanted["references"] = select_references(self.origin, wanted["references"])
         target = self.tag, wanted, self.digest
-        known = self.project.call(context, self.host, find_image, *target, may_pull=self.may_pull)
+        known = self.project.call(context, self.host, find_image, *target)
         # A store may have the same layers with another compression, and then needs the whole image.
         for skipped in () if known is None else dict.fromkeys((known, 0)):
             with (
-                self.project.open(
-                    context, self.source, send_image, image=wanted["id"], skipped=skipped
-                ) as out,
-                self.project.open(context, self.host, receive_image, *target, is_whole=not skipped) as into,
+                self.project.open(context, self.source, send_image, wanted, skipped) as out,
+                self.project.open(context, self.host, receive_image, *target, skipped) as into,
             ):
                 into.send_streams([out.read_chunks()], self.tag)
                 out.receive_answer()
                 if into.receive_answer():
                     return
+
+
+IMAGE_STEPS = (BuildImages, CopyImage, PullKeptImage, PullServiceImage, UploadServiceImage)

@@ -101,6 +101,7 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
         now=intent.time,
         pinned=versions,
         moves_tags_back=intent.moves_tags_back,
+        restored=intent.restored,
         refetched=intent.refetched,
         builders=intent.list_builders(find_placement(states)),
     ).plan_images()

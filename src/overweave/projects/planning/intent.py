@@ -49,6 +49,7 @@ class Intent:
     - ``stopped``: the services that get containers on a new host, and don't start.
     - ``volumes``: those of the images that this run has pulled or built already.
     - ``moves_tags_back``: the images' names mean the target's images again, also if we did not build them.
+    - ``restored``: the services whose image of the target is pulled by its digest, since no host has it.
     - ``refetched``: the services that take a new image if no host has that of the target.
     - ``builders``: the hosts that build from now on; None keeps those that the hosts have recorded.
     - ``kept_releases``: 0 keeps the number that the hosts have.
@@ -68,6 +69,7 @@ class Intent:
     volumes: Volumes = field(default_factory=dict)
     pull: bool = False
     moves_tags_back: bool = False
+    restored: Collection[str] = ()
     refetched: Collection[str] = ()
     builders: Sequence[str] | None = None
     remove_orphans: bool = False

@@ -167,8 +167,7 @@ class StartPlanner:
             "has other files": name in affected or name in state.record["outdated"],
             "may have another image": any((host, used) in self.images.changed for used in images)
             or self._lacks_other_image(name),
-            "has another image": not is_back
-            and any(c.image_id != state.get_image(image).id for c in containers),
+            "has another image": not is_back and any(not state.runs_image(c, image) for c in containers),
             "is to be recreated": name in self.intent.forced,
             "restarts with a dependency": any(
                 (other, at) in earlier for at, other in self._list_followed(name, host)

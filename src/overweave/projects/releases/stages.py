@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
-from overweave.agent.model.releases import Attempt, compare_versions
+from overweave.agent.model.releases import Attempt, collect_image_contents, compare_versions
 from overweave.projects.data.rules import Answer
 from overweave.projects.planning.decisions import Decisions
 from overweave.projects.planning.outcomes import find_last_deployment
@@ -66,6 +66,10 @@ def _is_history_outdated(decided: Decisions, placed: Collection[str]) -> bool:
     if decided.hosts.keys() & history["unfinished"] or history["running"].keys() - {*placed}:
         return True
     if not (target := intent.target):
+        # Earlier builds gave all images that the engine describes as empty one content, without architecture.
+        versions = (version for name, version in history["running"].items() if name in decided.hosts)
+        if any(content.startswith(":") for content in collect_image_contents(versions)):
+            return True
         return bool(history["serial"]) and intent.kept_releases not in (0, history["limit"])
     running = {name: version for name, version in history["running"].items() if name in target.versions}
     return target.number != history["current"] or bool(compare_versions(running, target.versions))

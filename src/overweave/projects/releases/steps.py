@@ -14,12 +14,12 @@ from overweave.agent.model.releases import (
     History,
     HostVersion,
     Version,
+    collect_image_contents,
     describe_change,
     list_versions,
 )
-from overweave.agent.project.inspection import read_history
 from overweave.agent.project.kept_files import receive_snapshot
-from overweave.agent.project.releases import update_history
+from overweave.agent.project.releases import read_history, update_history
 from overweave.agent.project.snapshots import save_snapshot
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
@@ -61,7 +61,11 @@ class ReleaseStep(ProjectStep):
 
     def _read_history(self, context: StepContext) -> History:
         found = context.each(self.holders, lambda host: self.project.call(context, host, read_history))
-        return choose_newest(found.values())
+        references: dict[str, list[str]] = {}
+        for history in found.values():
+            for content, names in history["references"].items():
+                references[content] = list(dict.fromkeys((*references.get(content, ()), *names)))
+        return choose_newest(found.values()) | {"references": references}
 
     def _take_snapshot(self, context: StepContext, number: int, subjects: Subjects) -> dict[str, Version]:
         """Return the versions of those services that have been started."""
@@ -97,7 +101,12 @@ class ReleaseStep(ProjectStep):
         return versions
 
     def _write_history(self, context: StepContext, history: History, *, prunes: bool) -> None:
-        following = history | {"serial": history["serial"] + 1, "written": time.time()}
+        contents = collect_image_contents(list_versions(history))
+        following = history | {
+            "serial": history["serial"] + 1,
+            "written": time.time(),
+            "references": {key: names for key, names in history["references"].items() if key in contents},
+        }
         context.each(
             self.holders, lambda host: self.project.call(context, host, update_history, following, prunes)
         )

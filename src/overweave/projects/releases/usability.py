@@ -36,7 +36,7 @@ def find_unusable_releases(session: Session, project: str, states: States) -> di
 def _list_problems(
     history: History, release: Release, kept: Mapping[str, KeptReleases], jobs: list[str]
 ) -> Iterator[str]:
-    images = {content for found in kept.values() for content in found["images"]}
+    images = {content for found in kept.values() for content in found["images"]} | {*history["references"]}
     snapshots = [(host, snapshot) for host, found in kept.items() for snapshot in found["snapshots"]]
     without_files, without_image, spoilt = [], [], set()
     for name, version in release["versions"].items():

@@ -151,6 +151,12 @@ class HostState:
     def get_image(self, name: str) -> HostImage:
         return self.images.get(name, HostImage())
 
+    def runs_image(self, container: ServiceContainer, name: str) -> bool:
+        """Return whether a container has the image with a name. The IDs would also differ if only the image
+        of another platform does."""
+        content = self.get_image(container.image_id).content
+        return bool(content) and content == self.get_image(name).content
+
     def list_containers(self, *services: str) -> list[ServiceContainer]:
         return [container for container in self.containers if container.service in services]
 
