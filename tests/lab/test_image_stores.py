@@ -12,7 +12,7 @@ from tests.lab.projects import Project, create_project_bed, use_containerd_store
 pytestmark = pytest.mark.lab
 
 IDLE = "x-idle: &idle {command: sleep 1d, stop_signal: KILL}\n"
-JOB = "job: {image: 'IMAGE', command: 'true'}"
+JOB = "job: {image: 'IMAGE', command: 'true', pull_policy: never}"
 AFTER_JOB = "depends_on: {job: {condition: service_completed_successfully}}"
 
 
@@ -84,7 +84,7 @@ def test_images_that_lack_blobs_are_told_apart_undone_and_handed_on(shop, regist
     assert (read_versions(shop, 2), count_releases(shop)) == ("3", 3)
 
     registry.publish_platforms(4, "lacking", Entrypoint=["false"])
-    assert shop.up("--pull").code
+    assert shop.up("--pull").status
     assert read_versions(shop, 2) == "3"
 
     shop.on(1, f"docker logout {registry.name}")

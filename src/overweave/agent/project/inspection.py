@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.addresses.requests import list_addressed_projects, survey_addresses
 from overweave.agent.health.observer import HealthObserver
+from overweave.agent.images.identity import inspect_container_image, inspect_image
 from overweave.agent.model.addresses import AddressSurvey
 from overweave.agent.model.data_keys import (
     PATH,
@@ -31,7 +32,6 @@ from overweave.agent.model.shipping import WRITABLE
 
 from .evidence import read_last_words
 from .frames import NEED, read_chunks, send_frame
-from .image_identity import inspect_container_image, inspect_image
 from .places import ANONYMOUS_NAME, DataReport, index_mounts, inspect_data, list_data_keys, observe_data
 from .ports import describe_holder, find_port_holders, is_listening, list_missing_addresses
 from .project import ENVIRONMENT, HostProject, get_login_home

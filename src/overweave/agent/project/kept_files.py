@@ -6,6 +6,7 @@ import contextlib
 import os
 from typing import TYPE_CHECKING, TypedDict
 
+from overweave.agent.images.identity import inspect_image
 from overweave.agent.model.releases import HostVersion, list_versions, make_release_tag
 from overweave.agent.model.shipping import (
     FileRow,
@@ -16,7 +17,6 @@ from overweave.agent.model.shipping import (
 )
 
 from .frames import NEED, Failure, read_chunks, send_frame
-from .image_identity import inspect_image
 from .origins import read_signature
 from .project import HostProject
 from .saved_contents import ContentStore, locate_contents

@@ -17,6 +17,9 @@ from overweave.agent.addresses.requests import forget_addresses, survey_addresse
 from overweave.agent.data.requests import find_hidden_data, survey_moves
 from overweave.agent.data.sharing import list_sharing_groups
 from overweave.agent.data.sync import fetch_changes, serve_changes
+from overweave.agent.images.archives import send_image
+from overweave.agent.images.copies import describe_image, find_image, receive_image
+from overweave.agent.images.making import build_images, list_image_volumes, pull_by_digest, pull_image
 from overweave.agent.readiness.waiting import await_services
 from overweave.agent.readiness.watching import watch_services
 
@@ -38,9 +41,6 @@ from .data import (
 )
 from .files import compare_files, copy_files, delete_unused_files
 from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
-from .image_archives import send_image
-from .image_copies import describe_image, find_image, receive_image
-from .images import build_images, list_image_volumes, pull_by_digest, pull_image
 from .inspection import inspect_project, survey_projects
 from .kept_files import inspect_releases, receive_snapshot
 from .one_offs import find_release_image, list_one_offs, remove_one_offs, run_service

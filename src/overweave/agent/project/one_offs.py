@@ -8,11 +8,11 @@ import os
 import time
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.images.identity import inspect_image
 from overweave.agent.model.releases import make_release_tag
 
 from .console import attach_program
 from .frames import Failure
-from .image_identity import inspect_image
 from .overrides import override_services
 from .project import ENVIRONMENT, HostProject, run_program
 from .state import describe_container, get_label

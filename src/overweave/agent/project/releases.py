@@ -6,6 +6,13 @@ import contextlib
 import shutil
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.images.identity import (
+    digest_content,
+    inspect_container_image,
+    inspect_image,
+    list_references,
+    read_image,
+)
 from overweave.agent.model.needs import HostImage
 from overweave.agent.model.releases import (
     FORMER_TAG_REPOSITORY,
@@ -19,13 +26,6 @@ from overweave.agent.model.releases import (
     spell_former_tag,
 )
 
-from .image_identity import (
-    digest_content,
-    inspect_container_image,
-    inspect_image,
-    list_references,
-    read_image,
-)
 from .project import HostProject, run_program
 from .saved_contents import locate_releases
 from .snapshots import prune_snapshots

@@ -12,6 +12,7 @@ import os
 import stat
 from typing import TYPE_CHECKING
 
+from overweave.agent.images.identity import inspect_container_image, inspect_image
 from overweave.agent.model.placement import is_within
 from overweave.agent.model.releases import HostVersion
 from overweave.agent.model.shipping import (
@@ -25,7 +26,6 @@ from overweave.agent.model.shipping import (
 
 from .file_actions import enter_parent
 from .frames import CHUNK_BYTES, DATA, END, NOTE, send_frame
-from .image_identity import inspect_container_image, inspect_image
 from .origins import read_signature
 from .project import HostProject, write_durably
 from .saved_contents import CONTENTS_FOLDER, NO_LINKS_MARK, ContentStore, locate_contents, locate_releases

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from overweave.agent.data.requests import MoveSurvey, PlaceSurvey, find_hidden_data, survey_moves
 from overweave.agent.data.sync import MIN_VERSION
-from overweave.agent.project.images import list_image_volumes
+from overweave.agent.images.making import list_image_volumes
 from overweave.core.grouping import group_by_key
 from overweave.core.protocols import Activity
 from overweave.overlay.session import Session

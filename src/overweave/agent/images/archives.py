@@ -11,10 +11,10 @@ from typing import Any
 
 from overweave.agent.model.needs import ImageDescription
 from overweave.agent.model.placement import STATE_FOLDER
+from overweave.agent.project.frames import CHUNK_BYTES, DATA, END, Failure, send_frame
+from overweave.agent.project.project import HostProject, send_output, start_program
 
-from .frames import CHUNK_BYTES, DATA, END, Failure, send_frame
-from .image_store import StoredImage, index_layers, is_whole, make_content_command, read_stored_image
-from .project import HostProject, send_output, start_program
+from .store import StoredImage, index_layers, is_whole, make_content_command, read_stored_image
 
 MANIFEST_TYPE = "application/vnd.oci.image.manifest.v1+json"
 

@@ -11,8 +11,8 @@ import contextlib
 import json
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .frames import Failure
-from .project import HostProject, run_program
+from overweave.agent.project.frames import Failure
+from overweave.agent.project.project import HostProject, run_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -14,10 +14,10 @@ from overweave.agent.model.releases import (
     list_versions,
     spell_former_tag,
 )
+from overweave.agent.project.project import HostProject
+from overweave.agent.project.state import parse_time
 
-from .image_store import read_raw_config, uses_containerd
-from .project import HostProject
-from .state import parse_time
+from .store import read_raw_config, uses_containerd
 
 SETTINGS = (
     *("Cmd", "Entrypoint", "Env", "ExposedPorts", "Healthcheck", "Labels", "OnBuild", "Shell"),

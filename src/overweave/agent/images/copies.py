@@ -7,12 +7,12 @@ from itertools import takewhile
 from typing import Any
 
 from overweave.agent.model.needs import ImageDescription
+from overweave.agent.project.frames import Failure
+from overweave.agent.project.project import HostProject, receive_input
 
-from .frames import Failure
-from .image_identity import digest_content, inspect_image, list_layers, list_references, read_image
-from .image_store import is_whole
-from .images import pull_by_digest, record_build, tag_image
-from .project import HostProject, receive_input
+from .identity import digest_content, inspect_image, list_layers, list_references, read_image
+from .making import pull_by_digest, record_build, tag_image
+from .store import is_whole
 
 
 def describe_image(project: HostProject, image: str) -> ImageDescription:

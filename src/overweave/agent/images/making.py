@@ -10,12 +10,12 @@ from overweave.agent.model.placement import SCRATCH_FOLDER
 from overweave.agent.model.shipping import (
     FileRow,
 )
+from overweave.agent.project.frames import Failure
+from overweave.agent.project.logins import run_with_logins
+from overweave.agent.project.project import HostProject, run_program
+from overweave.agent.project.scratch import receive_scratch_files
 
-from .frames import Failure
-from .image_identity import inspect_image
-from .logins import run_with_logins
-from .project import HostProject, run_program
-from .scratch import receive_scratch_files
+from .identity import inspect_image
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

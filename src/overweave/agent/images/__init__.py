@@ -1,0 +1,1 @@
+"""A host's images: what they are, and how they are pulled, built and copied."""
