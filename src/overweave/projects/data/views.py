@@ -145,6 +145,9 @@ def list_covers(bundle: Bundle, states: States, places: Places, volumes: Volumes
         former |= {target: Location(*location) for target, location in recorded.get(name, {}).items()}
         for key, place in in_use.items():
             for target in (target for service, target in place["mounts"] if service == name and target):
+                # A mount by `volumes_from` is judged for the service that lends it.
+                if bundle.services[name].borrows_volumes and target not in {*view, *former}:
+                    continue
                 yield from _compare_mount(key, (name, target), former, view, is_recorded=name in recorded)
 
 
