@@ -34,6 +34,6 @@ def test_image_has_one_content_also_where_the_engine_drops_a_setting(tmp_path):
         for host in bed.hosts:
             bed.do(host.name, f"{registry.login}; docker run -d {LABELS} {registry.name}/api sleep 1d")
         assert "StartInterval" not in bed.do("host1", f"docker inspect {registry.name}/api")
-        rows = json.loads(bed.run("ps", "--json", "--project=shop").ok().out)["containers"]
+        rows = json.loads(bed.fab("ps", "--json", "--project=shop").ok().out)["containers"]
         assert [row["image_content"] for row in rows] == [rows[0]["image_content"]] * 3
         assert rows[0]["image_content"].startswith("amd64:")
