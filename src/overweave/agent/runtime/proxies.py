@@ -1,21 +1,34 @@
-"""Recognizes the proxies that route by labels, and those labels, in the engine's list of containers."""
+"""Recognizes the programs that find containers by their labels, such as Traefik, and those labels."""
 
 from __future__ import annotations
 
 import hashlib
 import json
-from typing import Any
+import re
+from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.shared_containers import API_SOCKET
 
-ROUTE_PREFIXES = ("traefik.", "caddy")
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+TRAEFIK = "traefik"
+ROUTE_PREFIXES = {TRAEFIK: "traefik.", "caddy-docker-proxy": "caddy"}
+"""The name of each proxy, and how the labels for it begin."""
+LABEL_PREFIXES = {**ROUTE_PREFIXES, "prometheus": "prometheus"}
+"""The same for all programs that find containers by their labels."""
+
+
+def recognize_program(image: str, labels: Mapping[str, str], command: str = "") -> str:
+    """Return which of the `LABEL_PREFIXES` a container runs; "" if none."""
+    # An image that is built from the program's, or whose tag has moved, still has its title.
+    words = (image, labels.get("org.opencontainers.image.title", ""), *command.split()[:2])
+    names = (re.split("[:@]", word.rpartition("/")[2])[0].lower() for word in words)
+    return next((name for name in names if name in LABEL_PREFIXES), "")
 
 
 def is_traefik(entry: Any) -> bool:
-    # The list has an ID in place of the image's name once that tag has moved.
-    title = (entry.get("Labels") or {}).get("org.opencontainers.image.title", "")
-    names = (entry["Image"], title, *entry.get("Command", "").split()[:2])
-    return any(name.rpartition("/")[2].lower().startswith("traefik") for name in names)
+    return recognize_program(entry["Image"], entry.get("Labels") or {}, entry.get("Command", "")) == TRAEFIK
 
 
 def has_fleet_socket(entry: Any) -> bool:
@@ -25,5 +38,5 @@ def has_fleet_socket(entry: Any) -> bool:
 def digest_routes(entry: Any) -> str:
     """Return a digest of the labels that tell a proxy how to call a container."""
     labels = (entry.get("Labels") or {}).items()
-    routes = sorted(label for label in labels if label[0].lower().startswith(ROUTE_PREFIXES))
+    routes = sorted(label for label in labels if label[0].lower().startswith(tuple(ROUTE_PREFIXES.values())))
     return hashlib.sha256(json.dumps(routes).encode()).hexdigest()[:12]

@@ -10,6 +10,7 @@ from shlex import quote
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.records import SWARM_TASK_LABEL
 from overweave.agent.model.shared_containers import API_SOCKET, identify_service, is_started_by_up
+from overweave.agent.runtime.proxies import LABEL_PREFIXES, TRAEFIK, recognize_program
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
@@ -21,8 +22,6 @@ from overweave.remote.steps import abbreviate_names
 from .fault import Fault
 from .places import Places
 
-LABELS_BY_PROGRAM = {"traefik": "traefik.", "caddy-docker-proxy": "caddy", "prometheus": "prometheus"}
-"""The last part of an image's name, and how the labels for that program begin."""
 GO_BETWEEN = re.compile(r"sock|docker[-_]?proxy|socat", re.IGNORECASE)
 ROUTER_RULE = re.compile(r"traefik\.((?:http|tcp)\.routers\.[^.]+)\.rule", re.IGNORECASE)
 Located = tuple[str, Container]
@@ -38,16 +37,12 @@ def check_proxies(live: Live, places: Places) -> Iterator[Fault]:
 
 def find_proxy_problems(containers: Sequence[Located]) -> Iterator[Finding]:
     """Report proxies that can't see the containers with their labels, and routers with several rules."""
-    programs = ((_name_program(c), (host, c)) for host, c in containers)
-    for program, found in group_by_key(programs).items():
-        if not (prefix := LABELS_BY_PROGRAM.get(program)):
-            continue
-        readers = filter(None, (_find_socket_reader(located, containers) for located in found))
+    for program, readers in find_socket_readers(containers).items():
         proxies = list({_describe(reader): reader for reader in readers}.values())
         labelled = [
             (host, c)
             for host, c in containers
-            if any(key.startswith(prefix) for key in c.labels)
+            if any(key.startswith(LABEL_PREFIXES[program]) for key in c.labels)
             and c.labels.get(f"{program}.enable") != "false"
             and SWARM_TASK_LABEL not in c.labels
         ]
@@ -57,20 +52,26 @@ def find_proxy_problems(containers: Sequence[Located]) -> Iterator[Finding]:
             missed = [_describe(other) for other in labelled if _describe(other) not in served]
             if missed and proxy.socket != API_SOCKET:
                 yield _warn_of_local_socket(host, proxy, missed)
-            yield from _find_router_conflicts(host, proxy, seen if program == "traefik" else ())
+            yield from _find_router_conflicts(host, proxy, seen if program == TRAEFIK else ())
+
+
+def find_socket_readers(containers: Sequence[Located]) -> dict[str, list[Located]]:
+    """Return the containers that read a socket for each program that goes by labels."""
+    return group_by_key(
+        (program, reader)
+        for host, c in containers
+        if (program := recognize_program(c.image, c.labels))
+        and (reader := _find_socket_reader((host, c), containers))
+    )
 
 
 def find_shortsighted_proxies(containers: Sequence[Located], shared: Collection[str]) -> Iterator[Finding]:
     """Report the proxies that have Docker's own socket, and wait on a ``shared`` network for projects that
     may come to any host."""
     for host, proxy in {c.name: (host, c) for host, c in containers}.values():
-        is_proxy = _name_program(proxy) in LABELS_BY_PROGRAM and {*proxy.networks} & {*shared}
+        is_proxy = recognize_program(proxy.image, proxy.labels) and {*proxy.networks} & {*shared}
         if is_proxy and proxy.socket not in ("", API_SOCKET):
             yield _warn_of_local_socket(host, proxy, ["containers on other hosts"])
-
-
-def _name_program(container: Container) -> str:
-    return re.split("[:@]", container.image.rpartition("/")[2])[0]
 
 
 def _find_socket_reader(proxy: Located, containers: Sequence[Located]) -> Located | None:
