@@ -55,6 +55,29 @@ class ServiceGroup:
 
 
 @frozen
+class AddressUse:
+    """A service needs its host to be on a network. Its port ``is_published`` on the gateway, or else it is in
+    the host's network, and calls a container's fixed address."""
+
+    service: str
+    address: str
+    network: str
+    is_published: bool
+
+    def __str__(self) -> str:
+        if self.is_published:
+            return f"service {self.service} publishes a port on {self.address}, the gateway of {self.network}"
+        called = f"{self.address} on {self.network}"
+        return f"service {self.service} is in its host's network, and seems to call {called}"
+
+    @property
+    def fix(self) -> str:
+        if self.is_published:
+            return f"publish no port there, and let the other containers call {self.service} by its name"
+        return f"put {self.service} on that network, or let it call a published port"
+
+
+@frozen
 class ComposeProject:
     """What Overweave takes from a project's files. It holds no environment and no secret.
 
@@ -65,6 +88,7 @@ class ComposeProject:
     - ``shell_variables``: the names of the variables that its networks take from the user's shell.
     - ``network_names``: Docker's name for each key of its `networks:`.
     - ``has_builds``: some service has `build:`.
+    - ``address_uses``: what works only where hosts have an address on its networks.
     - ``creatable``: the external networks that a run creates if no host has a network of their name.
     """
 
@@ -76,6 +100,7 @@ class ComposeProject:
     shell_variables: tuple[str, ...] = ()
     network_names: Mapping[str, str] = field(default_factory=dict, compare=False)
     has_builds: bool = field(default=False, compare=False)
+    address_uses: tuple[AddressUse, ...] = field(default=(), compare=False)
     creatable: tuple[str, ...] = field(default=(), compare=False)
 
     @property

@@ -26,24 +26,11 @@ from overweave.core.model import ENCRYPTED, MTU_OPTION
 from overweave.core.printable import to_safe_line
 from overweave.inventory.values import NAME_PATTERN
 
+from .keys import NETWORK, list_unknown_keys
 from .normalize import require_list, require_mapping
 from .text import ComposeError, get_location
 
 T = TypeVar("T")
-KNOWN_KEYS = frozenset(
-    (
-        "name",
-        "driver",
-        "driver_opts",
-        "attachable",
-        "enable_ipv4",
-        "enable_ipv6",
-        "external",
-        "internal",
-        "ipam",
-        "labels",
-    )
-)
 IGNORED_OPTIONS = {
     MTU_OPTION: "its MTU is what fits between the hosts, and not that of `driver_opts`",
     BRIDGE_NAME_OPTION: "its bridge does not get the name of `driver_opts`",
@@ -79,8 +66,6 @@ class NetworkReader:
 
     def _read_network(self, network: dict[str, Any], endpoints: list[dict[str, Any]]) -> WantedNetwork | None:
         """Return one network, or None if it is not ours to create."""
-        for key in sorted(key for key in network.keys() - KNOWN_KEYS if not key.startswith("x-")):
-            raise self._make_error(network[key], f"the key `{to_safe_line(key, 60)}` is unknown")
         # Old files write `external: {name: NAME}`.
         external = network.get("external")
         if isinstance(external, dict) or self._read_flag(external):
@@ -104,6 +89,10 @@ class NetworkReader:
         self._refuse_unsupported(network, ipam, options, labels)
         self.notes += (
             f"network {name}: {note}" for option, note in IGNORED_OPTIONS.items() if option in options
+        )
+        self.notes += (
+            f"network {name}: the key `{to_safe_line(key, 60)}` is newer than Overweave, and has no effect"
+            for key in list_unknown_keys(network, NETWORK)
         )
         pools = [
             self._require_mapping(pool) for pool in require_list(ipam.get("config"), self._describe(None))

@@ -9,12 +9,15 @@ import shlex
 import signal
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from overweave.core.compose import ComposeProject, ComposeSource
+from overweave.core.compose import AddressUse, ComposeProject, ComposeSource
 from overweave.core.wording import split_comma_list
 
+from .host_addresses import find_address_uses
+from .keys import describe_unknown_keys
 from .loader import ProjectLoader, list_default_env_files
 from .networks import NetworkReader
 from .normalize import NETWORK_KEYS, index_settings, normalize_service
@@ -110,13 +113,21 @@ def read_project_name(source: ComposeSource) -> str:
 def read_project(source: ComposeSource, hosts: Sequence[str]) -> ComposeProject:
     """Read one project as `docker compose up` in its folder would. Raises `ComposeError`."""
     found, loader = find_project_files(source), ProjectLoader()
-    return summarize_project(_resolve_model(loader, found, source.project), found, loader, hosts)
+    project = summarize_project(_resolve_model(loader, found, source.project), found, loader, hosts)
+    return replace(project, notes=(*project.notes, *map(_describe_address_use, project.address_uses)))
+
+
+def _describe_address_use(use: AddressUse) -> str:
+    """Return a note that holds for any backend and placement. `up` knows both, and says more."""
+    routed = ", and on a routed network only its own host's containers reach the port" * use.is_published
+    return f"{use}: hosts have no address on an overlay{routed}; {use.fix}"
 
 
 def summarize_project(
     model: dict[str, Any], found: ProjectFiles, loader: ProjectLoader, hosts: Sequence[str]
 ) -> ComposeProject:
-    """Return the networks and ties of a resolved project. Raises `ComposeError`."""
+    """Return the networks and ties of a resolved project, whose ``notes`` name unknown keys. Raises
+    `ComposeError`."""
     files = found.files
     of_shell = tuple(name for name in _list_network_variables(loader) if name in os.environ)
     if not PROJECT_NAME.fullmatch(name := model["name"]):
@@ -136,10 +147,11 @@ def summarize_project(
         networks,
         tuple(reader.external),
         groups,
-        tuple(reader.notes),
+        (*model.get("notes", ()), *reader.notes),
         of_shell,
         reader.names,
         has_builds,
+        tuple(find_address_uses(model, networks)),
     )
 
 
@@ -188,7 +200,9 @@ def _resolve_model(loader: ProjectLoader, found: ProjectFiles, name: str) -> dic
         if by_compose := _run_compose_config(found, name):
             return by_compose
         raise
-    return _run_compose_config(found, name) or own
+    return _run_compose_config(found, name) or own | {
+        "notes": describe_unknown_keys(loader.documents.values())
+    }
 
 
 def resolve_whole_project(
@@ -196,8 +210,8 @@ def resolve_whole_project(
 ) -> tuple[dict[str, Any], ProjectLoader]:
     """Return a project with all that its hosts need, and the loader that has read it. Raises `ComposeError`.
 
-    Compose is asked only about a project that our loader refuses. If it accepts that, as with a key that is
-    newer than we are, it supplies the networks.
+    Compose is asked only about a project that our loader refuses, or that has unknown keys. If it accepts a
+    refused one, as with a key that is newer than we are, it supplies the networks.
     """
     files = [Path(os.path.abspath(path)) for path in found.files]
     try:
@@ -212,6 +226,11 @@ def resolve_whole_project(
         loader = ProjectLoader(("volumes", "secrets", "configs"))
         model = loader.resolve_project(files, by_compose["name"], variables, found.profiles)
         model["networks"] = by_compose["networks"]
+    else:
+        if (notes := describe_unknown_keys(loader.documents.values())) and not _run_compose_config(
+            found, name
+        ):
+            model["notes"] = notes
     return model, loader
 
 

@@ -5,9 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
 
+from overweave.agent.model.policy import SERVICE_LABEL
 from overweave.core.findings import Finding, warning
 from overweave.core.wording import join_first_items
+from overweave.overlay.doctor.proxies import find_socket_readers
 from overweave.projects.reading.model import Bundle
+
+from .proxies import foresee_containers
 
 Places = Mapping[str, Sequence[str]]
 
@@ -21,7 +25,34 @@ def _list_distant(bundle: Bundle, places: Places, name: str) -> list[str]:
     ]
 
 
-def find_broken_calls(bundle: Bundle, places: Places) -> Iterator[Finding]:
+def find_broken_expectations(bundle: Bundle, places: Places) -> list[Finding]:
+    """Warn of the services that expect the whole project on their own host."""
+    return [*_find_broken_calls(bundle, places), *_find_local_sockets(bundle, places)]
+
+
+def _find_local_sockets(bundle: Bundle, places: Places) -> Iterator[Finding]:
+    """Warn of the services with Docker's socket that miss some host of the project. Proxies have a warning of
+    their own, which goes by labels."""
+    readers = find_socket_readers(foresee_containers(bundle, places)).values()
+    exempt = {*(bundle.fleet_socket or ()), *(c.labels[SERVICE_LABEL] for own in readers for _, c in own)}
+    for name, service in bundle.services.items():
+        unseen = [other for other, hosts in places.items() if not {*hosts} <= {*places[name]}]
+        if service.socket_targets and service.replicas and unseen and name not in exempt:
+            everywhere = ",".join(sorted({host for hosts in places.values() for host in hosts}))
+            is_free = not service.has_fixed_address and all(
+                name not in storage.services for storage in bundle.storage.values() if storage.is_writable
+            )
+            option = f": `--place {quote(f'{bundle.name}/{name}={everywhere}')}`" if is_free else ""
+            yield warning(
+                "placement.socket",
+                f"{name} has Docker's socket, which shows only the containers of its own host",
+                matters=f"it misses those of {join_first_items(unseen, 5)}",
+                fix=f"if it needs them, place them together, or run one on each host{option}",
+                host=places[name][0],
+            )
+
+
+def _find_broken_calls(bundle: Bundle, places: Places) -> Iterator[Finding]:
     """Warn of the services that seem to call another one through their host, where that no longer is."""
     for name, service in bundle.services.items():
         for other in _list_distant(bundle, places, name) if service.calls_host else ():

@@ -148,7 +148,8 @@ class ObstacleFinder:
             if volume in state.missing_volumes and (host, make_volume_key(volume)) not in filled:
                 hint = f"`docker volume create {quote(volume)}` there makes an empty one"
                 yield Lack("need", f"the external volume {to_safe_line(volume)}, which", hint)
-        asked = {ports.address for ports in service.ports} - _find_gateways(self._bundle).keys()
+        gateways = {use.address for use in self._bundle.summary.address_uses}
+        asked = {ports.address for ports in service.ports} - gateways
         for address in sorted(asked.intersection(state.missing_addresses)):
             hint = "leave the address out, or place the service on the host that has it"
             yield Lack("need", f"the address {address} for a port, which", hint)
@@ -217,25 +218,20 @@ class ObstacleFinder:
         return "--remove-orphans removes that" if is_orphan else f"{change}, or place the service elsewhere"
 
 
-def _find_gateways(bundle: Bundle) -> dict[str, str]:
-    """Return the project's networks by the gateways of their own subnets."""
-    return {str(pool.gateway): n.name for n in bundle.summary.networks for pool in n.subnets}
-
-
 def check_gateway_ports(bundle: Bundle, places: Places, facts: FleetFacts) -> Iterator[Finding]:
-    """Report the services that publish a port on the gateway of one of the project's networks. On one host,
-    that is an address of the host which all containers of the network reach."""
-    gateways = _find_gateways(bundle)
-    for name, hosts in places.items():
-        for address in sorted({ports.address for ports in bundle.services[name].ports} & gateways.keys()):
-            seen = f"service {name} publishes a port on {address}, the gateway of {gateways[address]}"
-            fix = f"publish no port there, and let the other containers call {name} by its name"
-            if backend_of(facts.fleet).traits.scope != "local":
-                yield error("placement.gateway", seen, matters="hosts have no address on an overlay", fix=fix)
-            elif {*facts.fleet.names} - {*hosts}:
-                callers = f"only containers on {abbreviate_names(hosts)}"
-                matters = f"each host has that address, so {callers} reach the port"
-                yield warning("placement.gateway", seen, matters=matters, fix=fix)
+    """Report the services that count on their host's address on one of the project's networks, which is its
+    gateway. On one host, all containers of the network reach it, and it reaches them."""
+    is_overlay, why = backend_of(facts.fleet).traits.scope != "local", "hosts have no address on an overlay"
+    for use in (use for use in bundle.summary.address_uses if use.service in places):
+        hosts = places[use.service]
+        if is_overlay:
+            report = error if use.is_published else warning
+            yield report("placement.gateway", str(use), matters=why, fix=use.fix)
+        elif use.is_published and {*facts.fleet.names} - {*hosts}:
+            matters = (
+                f"each host has that address, so only containers on {abbreviate_names(hosts)} reach the port"
+            )
+            yield warning("placement.gateway", str(use), matters=matters, fix=use.fix)
 
 
 def find_name_clashes(bundle: Bundle, places: Places, facts: FleetFacts) -> Iterator[Refused]:

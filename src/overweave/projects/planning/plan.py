@@ -30,7 +30,7 @@ from overweave.remote.steps import Plan, Stage, Step, abbreviate_names, make_pla
 
 from .addresses import AddressPlanner
 from .decisions import Decisions
-from .differences import describe_differences, find_broken_calls
+from .differences import describe_differences, find_broken_expectations
 from .obstacles import ObstacleFinder
 from .outcomes import (
     HostFiles,
@@ -185,7 +185,7 @@ class _ProjectPlanner:
             ),
             last_deployed=find_last_deployment(states),
             images=decided.images,
-            warnings=list(find_broken_calls(bundle, decided.hosts)),
+            warnings=find_broken_expectations(bundle, decided.hosts),
             states=states,
             strategies={name: found for name, found in self._starter.strategies.items() if name in updated},
             unfollowed={name for name in updated if doubted.intersection(bundle.services[name].networks)},
