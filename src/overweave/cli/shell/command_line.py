@@ -29,7 +29,7 @@ from overweave.core.errors import UsageError
 from . import completion, habits, help, pointers, typos
 from .collection import collect, merge_tasks
 from .entries import RUNBOOK
-from .leading_options import LeadingOptions, split_leading_options
+from .leading_options import LeadingOptions, explain_unused_project, split_leading_options
 
 TAGLINE = "Overweave: Compose projects and one tested network across plain Docker hosts."
 SUDO_PROMPT_OPTION = "prompt-for-sudo-password"
@@ -205,11 +205,13 @@ class CommandLine(Program):
     def _translate_compose_words(self, words: list[str], tasks: set[str], plain: set[str]) -> list[str]:
         """Let the tasks for projects take their arguments as Compose does."""
         index = next((index for index, word in enumerate(words) if word in tasks), None)
-        if index is None or words[index] in plain or words[index] not in habits.COMPOSE_FLAGS:
+        if index is None or words[index] in plain:
             return words
         own = self.collection[words[index]].get_arguments()
         if not {"compose", "project"} <= {argument.name for argument in own}:
-            return words  # A user's task of that name.
+            return words
+        if words[index] not in habits.COMPOSE_FLAGS:
+            return [*words[:index], *habits.spell_out_project_flag(words[index:], tasks)]
         with self._explain_parse_errors():
             translated, command = habits.translate_compose_words(
                 words[index:], _list_value_flags((*self.core_args(), *own))
@@ -278,6 +280,8 @@ class CommandLine(Program):
             if tasks and task_name and isinstance(why := getattr(tasks[task_name], "why", None), UsageError):
                 # We don't know the options of a broken runbook, so any option would look wrong.
                 error = why
+            elif task_name and (unused := explain_unused_project(e, self.argv)):
+                error = unused
             else:
                 task_names = tasks.task_names if tasks else ()
                 error = typos.explain_parse_error(

@@ -107,6 +107,14 @@ def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -
     return translated, []
 
 
+def spell_out_project_flag(words: Sequence[str], tasks: Container[str]) -> list[str]:
+    """Replace ``-p NAME`` after a task that takes a project. Any other -p asks Fabric for a terminal."""
+    return [
+        "--project" if word == "-p" and not value.startswith("-") and value not in tasks else word
+        for word, value in zip(words, [*words[1:], "-"], strict=True)
+    ]
+
+
 def _translate_pull(policy: str) -> list[str]:
     if policy not in ("always", "missing", "policy"):
         raise UsageError(f"--pull has no value {policy!r}", hint="set a `pull_policy` in the Compose file")

@@ -5,10 +5,13 @@ Invoke has the first two for itself: -f names a configuration, and -p asks for a
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Container, Sequence
 from dataclasses import dataclass, field
+from itertools import pairwise
 from pathlib import Path
 
+from invoke.exceptions import ParseError
 from invoke.parser.context import ParserContext
 
 from overweave.core.errors import UsageError
@@ -146,4 +149,15 @@ def _make_unused_error(flag: str, value: str, tasks: Sequence[ParserContext]) ->
             f"{value} is a Compose file, and {subject} no use for one",
             hint=f"leave -f out; if it is a configuration of Fabric, say `--config {value}`",
         )
-    return UsageError(f"{subject} no use for {flag}", hint=f"leave `{flag} {value}` out")
+    hint = f"leave `{flag} {value}` out"
+    if OPTION_BY_FLAG[flag] == "project":
+        hint += f"; `overweave ps -p {shlex.quote(value)}` shows that project alone"
+    return UsageError(f"{subject} no use for {flag}", hint=hint)
+
+
+def explain_unused_project(error: ParseError, words: Sequence[str]) -> UsageError | None:
+    """Explain the error of ``check -p shop``, in which Invoke has taken the project for a further task."""
+    for flag, value in pairwise(words):
+        if flag == "-p" and error.context and str(error) == f"No idea what {value!r} is!":
+            return _make_unused_error(flag, value, [error.context])
+    return None
