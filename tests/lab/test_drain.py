@@ -60,7 +60,8 @@ def test_host_is_drained_rebooted_filled_again_and_removed(tmp_path, backend):
 
         assert f"overweave drain {third} --move-data" in run("remove-host", third).said
         assert "`--move-data shop/db`" in run("drain", third).said
-        assert "--undo --move-data` brings its services back" in run("drain", third, "--move-data").ok().out
+        way_back = f"overweave drain {third} --undo --move-data {' '.join(shop.hosts)}"
+        assert f"`{way_back}` brings its services back" in run("drain", third, "--move-data").ok().out
         assert shop.list_containers().keys() == {"client@1", "db@2", "web@2"}
         assert shop.on(2, "docker exec shop-db-1 cat /www/row; cat conf/a") == "row\nsettings"
         assert "which is drained" in shop.up(*shop.place(web=23)).said
