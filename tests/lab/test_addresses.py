@@ -138,7 +138,8 @@ def test_nginx_of_another_project_follows_a_drain_and_a_repair_and_down_leaves_n
     assert (answers.keys(), edge.fetch_pages()) == ({"web-1"}, ["web-1", "admin-1"]), answers
 
     site.on(3, "docker compose up -d --force-recreate web")
-    assert edge.in_proxy("timeout 3 wget -qO- web:8000") == "web-1\n"
+    # Compose returns before gossip has told the proxy's host of the new container.
+    wait_for(lambda: edge.in_proxy("timeout 3 wget -qO- web:8000 || :") == "web-1\n", 60, "web by its name")
     assert "addresses.translation" in site.list_errors()
     site.run("repair").ok()
     assert (edge.fetch_pages(), site.list_errors()) == (["web-1", "admin-1"], set())
