@@ -31,7 +31,7 @@ def read_address(bed, host, container):
 
 
 def time_out_attachments(bed):
-    """Create the network `side`, and let five containers on host2 time out on it while it is full.
+    """Create the network `side`, and let six containers on host2 time out on it while it is full.
     Afterwards, only its last address is free."""
     bed.do("host2", "systemctl stop overweave-restart || :")
     bed.do("host1", "docker network create -d overlay --attachable --subnet 10.77.0.0/29 side")
@@ -40,13 +40,15 @@ def time_out_attachments(bed):
     run_idle_container(bed, "host2", "near", "--network side")
     options = "--network side --stop-signal KILL"
     bed.do("host2", f"docker run --name booted --restart on-failure {options} {bed.image} {ENDS_ONLY_ONCE}")
+    fixed = f"--name fixed --ip {LAST_ADDRESS}"
+    bed.do("host2", f"docker run {fixed} {options} {bed.image} {ENDS_ONLY_ONCE}")
     for name in ("started", "restored", "undone"):
         bed.do("host2", f"docker create --name {name} {options} {bed.image} sleep 99999")
     run_idle_container(bed, "host2", "connected", "")
     run_idle_container(bed, "host1", "filler", "--network side")
-    tries = "for name in booted started restored undone; do docker start $name & done"
+    tries = "for name in booted fixed started restored undone; do docker start $name & done"
     said = bed.do("host2", f"exec 2>&1; {tries}; docker network connect side connected & wait")
-    assert said.count(TIMEOUT_ERROR) == 5, said
+    assert said.count(TIMEOUT_ERROR) == 6, said
     bed.do("host1", "docker rm -f filler")
     assert read_address(bed, "host1", "first") == FIRST_ADDRESS
 
@@ -55,6 +57,13 @@ def run_boot_unit(bed):
     bed.do("host2", "systemctl restart overweave-boot")
     state = "systemctl show -p ActiveState --value overweave-boot"
     wait_for(lambda: bed.do("host2", state).strip() == "inactive", 90, "the end of the boot unit")
+
+
+def start_fixed_container(bed, context):
+    """Let the boot unit start the container that asks for its address, which the manager must then know."""
+    bed.do("host2", "docker update --restart on-failure fixed")
+    run_boot_unit(bed)
+    assert bed.do("host2", "docker inspect -f {{.Id}} fixed").strip() in str(context.engine("host1").joined())
 
 
 def call_rollback_function(bed, call):
@@ -74,6 +83,7 @@ def test_container_gets_its_address_from_the_swarm_after_a_timed_out_attachment(
             context = step_context(session)
             retries = {
                 "booted": lambda: run_boot_unit(bed),
+                "fixed": lambda: start_fixed_container(bed, context),
                 "started": lambda: StartContainers("host2", "", ("started",)).run(context),
                 "restored": lambda: start_stopped_containers(
                     "host2", [RunningContainer("restored")], context

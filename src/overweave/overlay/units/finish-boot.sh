@@ -178,9 +178,17 @@ free() { # NAME NETWORK
   echo "freed the name $1 on $2: an endpoint that an earlier start had left in the store kept it"
 }
 
+stamp_tasks() { stat -c %y "$root/swarm/worker/tasks.db" 2> /dev/null; } # The swarm's answer to a start goes there.
+
+# A fixed address looks the same whether or not the swarm has agreed. But only the start after a timeout can skip the swarm.
+has_skipped_swarm() { # $why has the former error, and $tasks_stamp is from before the start
+  case $why in *'attaching to network failed'*) ;; *) return 1 ;; esac
+  [ "$tasks_stamp" ] && [ "$(stamp_tasks)" = "$tasks_stamp" ]
+}
+
 renew_address() { # ID NAME: restarts it if the swarm has not assigned its address; $said has the error
   rm -f "$tried/$1.stopped"
-  has_unassigned_address "$1" || return 0
+  has_skipped_swarm || has_unassigned_address "$1" || return 0
   echo "restarting $2: Docker gave it an address without asking the swarm"
   said=$(timeout 90 docker restart "$1" 2>&1 > /dev/null) && return
   # Docker now takes it for stopped by hand.
@@ -201,7 +209,7 @@ is_due() { # ID: whether to try it now
 }
 
 start() { # ID NAME: fails with 5 for an old copy
-  count=$(cat "$tried/$1" 2> /dev/null)
+  count=$(cat "$tried/$1" 2> /dev/null) tasks_stamp=$(stamp_tasks)
   why=$(docker inspect --format '{{.State.Error}}' "$1" 2> /dev/null)
   case $why in *'failed get network namespace'*) forget_endpoints && return ;; esac
   is_due "$1" || return 1
