@@ -1,10 +1,11 @@
-"""Reads the table of docs/containers.md."""
+"""Reads the table of differences in docs/containers.md."""
 
 from __future__ import annotations
 
 from tests.lab.bed import CHECKOUT
 
 PAGE = CHECKOUT / "docs/containers.md"
+HEADING = "## Differences from one host"
 BRIDGE = "one bridge"
 BACKENDS = ("routed", "swarm")
 SAME = "same"
@@ -24,7 +25,8 @@ OBSERVED = {
 
 def read_rows() -> list[dict[str, str]]:
     """Return the cells of each row by their column."""
-    lines = [line for line in PAGE.read_text().splitlines() if line.startswith("| ")]
+    _, section = PAGE.read_text().split(HEADING)
+    lines = [line for line in section.splitlines() if line.startswith("| ")]
     header, *rows = ([cell.strip() for cell in line.strip("|").split("|")] for line in lines)
     return [dict(zip(header, row, strict=True)) for row in rows]
 
