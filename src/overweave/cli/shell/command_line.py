@@ -1,4 +1,7 @@
-"""Reads the command line, and prints help, lists and completions."""
+"""Reads the command line, and prints help, lists and completions.
+
+The modules for help, completion and typos are imported late, because a task that runs needs none of them.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ from overweave.cli.execution import messages, printed_commands
 from overweave.cli.execution.sections import Section
 from overweave.core.errors import UsageError
 
-from . import completion, habits, help, pointers, typos
+from . import habits, pointers
 from .collection import collect, merge_tasks
 from .entries import RUNBOOK
 from .leading_options import LeadingOptions, explain_unused_project, split_leading_options
@@ -72,6 +75,8 @@ class CommandLine(Program):
 
     def print_help(self) -> None:
         """Print one screen: what this is, the tasks to begin with, an example, and how to see the rest."""
+        from . import help
+
         print(f"{TAGLINE}\n\nUsage: {self.binary} TASK [-H HOST1,HOST2] [--options]\n")
         summaries = dict(self._make_pairs(self.collection))
         short = {
@@ -100,6 +105,8 @@ class CommandLine(Program):
 
     def list_flat(self) -> None:
         """Print all tasks under their section headings."""
+        from . import help
+
         if self.list_root or self.list_depth:
             super().list_flat()
             return
@@ -109,6 +116,8 @@ class CommandLine(Program):
             self.print_columns([(name, summaries[name]) for name in names])
 
     def print_task_help(self, name: str) -> None:
+        from . import help
+
         if name in self._list_plain_tasks():
             super().print_task_help(name)
             return
@@ -256,6 +265,8 @@ class CommandLine(Program):
 
     def _complete_hosts(self) -> None:
         """For shell completion, print the matching host names and exit, if the word being typed is a host."""
+        from . import completion
+
         try:
             words = shlex.split(self.core.remainder)
         except ValueError:  # a quote that is still open
@@ -275,6 +286,8 @@ class CommandLine(Program):
         try:
             yield
         except ParseError as e:
+            from . import typos
+
             tasks = getattr(self, "collection", None)
             task_name = e.context.name if e.context is not None else None
             if tasks and task_name and isinstance(why := getattr(tasks[task_name], "why", None), UsageError):
@@ -290,6 +303,8 @@ class CommandLine(Program):
         except UsageError as e:
             error = e
         except ValueError as e:
+            from . import typos
+
             error = typos.explain_invalid_number(e, self.argv, self.binary)
         else:
             return
@@ -327,6 +342,8 @@ def _explain_config_errors() -> Iterator[None]:
         # For example, nobody typed the password.
         raise
     except Exception as e:
+        from . import typos
+
         raise _make_usage_exit(typos.explain_unreadable_config(e)) from None
 
 
