@@ -10,7 +10,7 @@ from overweave.agent.model.needs import ImageDescription
 from overweave.agent.project.frames import Failure
 from overweave.agent.project.project import HostProject, receive_input
 
-from .identity import digest_content, inspect_image, list_layers, list_references, read_image
+from .identity import digest_content, inspect_image, list_layers, list_references, list_tags, read_image
 from .making import pull_by_digest, record_build, tag_image
 from .store import is_whole
 
@@ -50,8 +50,7 @@ def find_image(project: HostProject, tag: str, wanted: ImageDescription, digest:
 def _can_run(project: HostProject, image: Any) -> bool:
     """Return whether an image is whole, or has been unpacked. One without a name may be left of a copy that
     was cut off."""
-    has_name = any(not tag.startswith("<none>") for tag in image["RepoTags"] or ())
-    return has_name or is_whole(project, image["Id"], image["Architecture"])
+    return bool(list_tags(image)) or is_whole(project, image["Id"], image["Architecture"])
 
 
 def _count_common_layers(one: list[str], other: list[str]) -> int:

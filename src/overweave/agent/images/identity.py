@@ -60,6 +60,10 @@ def _describe_raw_config(raw: Any) -> dict[str, Any]:
     }
 
 
+def list_tags(image: Any) -> list[str]:
+    return [tag for tag in image["RepoTags"] or () if not tag.startswith("<none>")]
+
+
 def list_layers(image: Any) -> list[str]:
     return list(image["RootFS"].get("Layers") or ())
 

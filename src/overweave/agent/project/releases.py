@@ -11,6 +11,7 @@ from overweave.agent.images.identity import (
     inspect_container_image,
     inspect_image,
     list_references,
+    list_tags,
     read_image,
 )
 from overweave.agent.model.needs import HostImage
@@ -92,7 +93,7 @@ def _prune_images(project: HostProject, contents: set[str], names: set[str]) -> 
             del noted[key]
     in_use = {entry["ImageID"] for entry in project.engine.get("/containers/json?all=1")}
     for entry in entries:
-        key, tags = entry["Id"], _list_tags(entry)
+        key, tags = entry["Id"], list_tags(entry)
         ours = [tag for tag in tags if _is_our_tag(project, tag) and tag not in names]
         given = {*record["own_images"].get(key, ()), *record["pulled_images"].get(key, ())}
         is_ours = key in record["own_images"] or key in record["pulled_images"]
@@ -113,10 +114,6 @@ def _prune_images(project: HostProject, contents: set[str], names: set[str]) -> 
     project.save_record()
 
 
-def _list_tags(image: Any) -> list[str]:
-    return [tag for tag in image["RepoTags"] or () if not tag.startswith("<none>")]
-
-
 def _list_others_names(project: HostProject) -> set[str]:
     """Return the names of the images that the other projects need, also as the base of a build."""
     others = (record["history"] for name, record in read_records()[0].items() if name != project.name)
@@ -129,11 +126,7 @@ def _remove_image(project: HostProject, key: str, ours: set[str], needed: set[st
     if present - needed:
         run_program("", "docker", "rmi", *sorted(present - needed))
     # The digest of a pull keeps an image whose tag has moved on.
-    if (
-        not present & needed
-        and (image := project.engine.get(f"/images/{key}/json"))
-        and not _list_tags(image)
-    ):
+    if not present & needed and (image := project.engine.get(f"/images/{key}/json")) and not list_tags(image):
         run_program("", "docker", "rmi", key)
 
 
@@ -165,7 +158,7 @@ def _rename_former_tags(project: HostProject, key: str, tags: Iterable[str]) -> 
 def _remove_tags_only(tags: list[str], entry: Any, entries: list[Any]) -> None:
     """Remove tags and keep their image. Docker deletes an image with its last tag, but not when that
     moves."""
-    other = next((e["Id"] for e in entries if e is not entry and _list_tags(e)), "")
+    other = next((e["Id"] for e in entries if e is not entry and list_tags(e)), "")
     for tag in tags if other else ():
         run_program("", "docker", "tag", other, tag)
         run_program("", "docker", "rmi", "--no-prune", tag)

@@ -6,6 +6,8 @@ import contextlib
 import re
 import subprocess
 
+from overweave.core.printable import to_safe_line
+
 COMMIT = re.compile(r"[0-9a-f]{7,64}")
 
 
@@ -21,6 +23,12 @@ def _ask_git(*words: str) -> str | None:
 def read_head(path: str) -> str:
     """Return the commit that the `.git` at a path has checked out; "" if git can't tell."""
     return _ask_git(f"--git-dir={path}", "rev-parse", "--verify", "HEAD") or ""
+
+
+def describe_commit(folder: str) -> str:
+    """Return the commit of a git checkout, with "-dirty" if it has changes; "" for any other folder."""
+    described = _ask_git("-C", folder, "describe", "--always", "--dirty", "--exclude=*", "--abbrev=10")
+    return to_safe_line(described or "", 40)
 
 
 def contains_commit(folder: str, commit: str) -> bool | None:

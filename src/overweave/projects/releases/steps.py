@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import subprocess
 import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field
@@ -22,8 +20,8 @@ from overweave.agent.project.kept_files import receive_snapshot
 from overweave.agent.project.releases import read_history, update_history
 from overweave.agent.project.snapshots import save_snapshot
 from overweave.core.frozen import frozen
-from overweave.core.printable import to_safe_line
 from overweave.projects.planning.shipment import Shipment
+from overweave.projects.reading.git import describe_commit
 from overweave.projects.steps.base import ProjectStep
 from overweave.remote.steps.context import StepContext
 
@@ -173,7 +171,7 @@ class AddRelease(EndRelease):
         history = self._read_history(context)
         history["limit"] = self.limit or history["limit"]
         versions = self._take_snapshot(context, _choose_snapshot_number(history), self.subjects)
-        author = self.author._replace(commit=_describe_commit(self.folder))
+        author = self.author._replace(commit=describe_commit(self.folder))
         self._close_history(context, add_release(history, self._list_staying(history) | versions, author))
 
 
@@ -200,13 +198,3 @@ class RecordReturn(EndRelease):
                 if name in found and name in self.refetched:
                     running[name]["images"] = found[name]["images"]
         self._close_history(context, record_return(history, self.target, running))
-
-
-def _describe_commit(folder: str) -> str:
-    """Return the commit of a git checkout, with "-dirty" if it has changes; "" for any other folder."""
-    with contextlib.suppress(OSError, subprocess.SubprocessError):
-        command = ("git", "-C", folder, "describe", "--always", "--dirty", "--exclude=*", "--abbrev=10")
-        return to_safe_line(
-            subprocess.run(command, capture_output=True, text=True, timeout=30, check=True).stdout, 40
-        )
-    return ""
