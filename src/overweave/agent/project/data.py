@@ -1,20 +1,14 @@
-"""Sends and receives a project's data, and marks this host's copies. None of this deletes data."""
+"""Gives a project's data its place, and marks this host's copies. None of this deletes data."""
 
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import os
 import shutil
-import stat
-import zlib
 from typing import TYPE_CHECKING, TypedDict
 
 from overweave.agent.linux.mounts import find_mount
-from overweave.agent.model.data_keys import (
-    VOLUME,
-    parse_key,
-)
+from overweave.agent.model.data_keys import VOLUME, parse_key
 from overweave.agent.model.placement import (
     ARRIVED,
     LEFT,
@@ -24,15 +18,12 @@ from overweave.agent.model.placement import (
     is_anonymous,
     is_within,
 )
-from overweave.agent.model.shipping import (
-    decode_manifest,
-    encode_manifest,
-)
+from overweave.agent.model.shipping import decode_manifest
 
-from .frames import CHUNK_BYTES, NOTE, Failure, send_frame
+from .frames import NOTE, Failure, send_frame
 from .origins import UNFINISHED, has_files, set_aside, walk_paths
 from .places import Place, check_seal, compute_fingerprint, is_shared, locate_data, require_unused
-from .project import HostProject, receive_input, run_program, send_output, start_program
+from .project import HostProject, run_program
 from .state import LABEL
 
 if TYPE_CHECKING:
@@ -85,32 +76,6 @@ def require_gnu_tar() -> None:
         raise Failure("moving data needs GNU tar, from the package tar")
 
 
-def compute_checksum(top: str) -> str:
-    """Return a digest of the names, owners, modes, contents and hard links below a path. tar leaves sockets
-    out."""
-    digest = hashlib.sha256()
-    first_names: dict[tuple[int, int], str] = {}
-    for path in walk_paths(top):
-        info = os.lstat(path)
-        if stat.S_ISSOCK(info.st_mode) or any(is_within(path, f"{top}/{name}") for name in NOT_DATA):
-            continue
-        content, crc = os.readlink(path) if stat.S_ISLNK(info.st_mode) else "", 0
-        if stat.S_ISREG(info.st_mode):
-            with open(path, "rb", buffering=0) as file:
-                while chunk := file.read(CHUNK_BYTES):
-                    crc = zlib.crc32(chunk, crc)
-            content = f"{info.st_size} {crc}"
-            if (
-                info.st_nlink > 1
-                and (first := first_names.setdefault((info.st_dev, info.st_ino), path)) != path
-            ):
-                content += first[len(top) :]
-        digest.update(
-            os.fsencode(f"{path[len(top) :]}\0{info.st_mode} {info.st_uid} {info.st_gid} {content}\0")
-        )
-    return digest.hexdigest()
-
-
 def split_path(path: str) -> tuple[str, str]:
     """Return the folder that has some data, and the data's name in it: "." unless it is a single file."""
     return (path, ".") if os.path.isdir(path) else os.path.split(path)
@@ -128,7 +93,7 @@ def prepare_copy(project: HostProject, key: str, labels: Mapping[str, str], path
     """Make the folder into which data is copied, and return whether it has a base: the remains of an earlier
     try, or else a duplicate of the outdated copy. A new volume gets these ``labels``."""
     project.set_fields(paths)
-    path = _create_place(project, key, labels).path
+    path = create_place(project, key, labels).path
     project.record["details"].setdefault(key, {})["is_awaited"] = True
     project.save_record()
     # Only root may enter the outer folder, since the inner one gets the source's owner and mode.
@@ -141,64 +106,7 @@ def prepare_copy(project: HostProject, key: str, labels: Mapping[str, str], path
     return bool(os.listdir(copy))
 
 
-def send_archive(project: HostProject, key: str) -> None:
-    path = locate_data(project, key).path
-    folder, name = split_path(path)
-    options = ("--sparse", "--format=posix", "--anchored", *(f"--exclude=./{name}" for name in NOT_DATA))
-    send_output(f"{path} can't be read", *TAR, *options, "-C", folder, "-cf-", "--", name)
-
-
-def receive_archive(project: HostProject, key: str, labels: Mapping[str, str]) -> None:
-    """Unpack what `send_archive` streams, as an unfinished copy. A new volume gets these ``labels``."""
-    path = _create_place(project, key, labels).path
-    shutil.rmtree(unfinished := locate_unfinished(path), ignore_errors=True)
-    os.makedirs(unfinished, 0o700)
-    os.mkdir(copy := f"{unfinished}/copy")
-    try:
-        receive_input(f"{path} can't be written", *TAR, "-C", copy, "-xpf-")
-    except BaseException:
-        shutil.rmtree(unfinished, ignore_errors=True)
-        raise
-
-
-def describe_source(project: HostProject, key: str) -> SourceData:
-    """Read all of some data that nobody writes to any more, and return what its copy must match."""
-    path = (place := locate_data(project, key)).path
-    require_unused(project, place, allows_readers=True)
-    seal = [compute_fingerprint(path), compute_checksum(path)]
-    shipped = {name[len(path) :]: entry for name, entry in project.manifest.items() if is_within(name, path)}
-    lineage = project.record["details"].get(key, {}).get("lineage", [])
-    return {"seal": seal, "shipped": encode_manifest(shipped), "lineage": [*lineage, *seal]}
-
-
-def place_copy(project: HostProject, key: str, name: str, source: SourceData, is_last_try: bool) -> bool:
-    """Verify the unfinished copy, and only then put it in its place. Return False if it differs from its
-    source, and may get another try. ``name`` is that of `split_path`."""
-    place = locate_data(project, key)
-    path, unfinished = place.path, locate_unfinished(place.path)
-    copy = os.path.normpath(f"{unfinished}/copy/{name}")
-    with start_program(f"{path} can't be written", "sync", "-f", unfinished):
-        checksum = compute_checksum(copy) if os.path.lexists(copy) else ""
-    if checksum != source["seal"][1]:
-        if not is_last_try:
-            return False
-        shutil.rmtree(unfinished, ignore_errors=True)
-        raise Failure(f"the copy of {path} differs from its source")
-    _put_in_place(project, place, copy)
-    shutil.rmtree(unfinished, ignore_errors=True)
-    _record_arrival(project, key, place, source)
-    return True
-
-
-def accept_copy(project: HostProject, key: str, source: SourceData) -> None:
-    """Verify data that the move of another project has put in its place."""
-    place = locate_data(project, key)
-    if not os.path.lexists(place.path) or compute_checksum(place.path) != source["seal"][1]:
-        raise Failure(f"the copy of {place.path or key} differs from its source")
-    _record_arrival(project, key, place, source)
-
-
-def _record_arrival(project: HostProject, key: str, place: Place, source: SourceData) -> None:
+def record_arrival(project: HostProject, key: str, place: Place, source: SourceData) -> None:
     path = place.path
     if source["shipped"]:
         project.record["writable"] = sorted({*project.record["writable"], path})
@@ -215,7 +123,7 @@ def _record_arrival(project: HostProject, key: str, place: Place, source: Source
     project.save_record()
 
 
-def _create_place(project: HostProject, key: str, labels: Mapping[str, str]) -> Place:
+def create_place(project: HostProject, key: str, labels: Mapping[str, str]) -> Place:
     if (place := locate_data(project, key)).volume and not place.path and not place.obstacle:
         # Compose would offer to recreate a volume whose hash is that of another version.
         options = [f"--label={name}={text}" for name, text in labels.items() if name != f"{LABEL}config-hash"]
@@ -226,7 +134,7 @@ def _create_place(project: HostProject, key: str, labels: Mapping[str, str]) -> 
     return place
 
 
-def _put_in_place(project: HostProject, place: Place, copy: str) -> None:
+def put_in_place(project: HostProject, place: Place, copy: str) -> None:
     path = place.path
     if find_mount(path).point != path:
         _clear_place(project, place)

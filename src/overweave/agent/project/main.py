@@ -14,9 +14,11 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.addresses.holders import hold_addresses, remove_holders
 from overweave.agent.addresses.requests import forget_addresses, survey_addresses, write_addresses
+from overweave.agent.data.archives import receive_archive, send_archive
 from overweave.agent.data.requests import find_hidden_data, survey_moves
 from overweave.agent.data.sharing import list_sharing_groups
 from overweave.agent.data.sync import fetch_changes, serve_changes
+from overweave.agent.data.verification import accept_copy, describe_source, place_copy
 from overweave.agent.images.archives import send_image
 from overweave.agent.images.copies import describe_image, find_image, receive_image
 from overweave.agent.images.making import build_images, list_image_volumes, pull_by_digest, pull_image
@@ -27,17 +29,12 @@ from .console import attach_docker
 from .control import receive_container_files, send_container_files, start_containers
 from .copies import inspect_copies, list_copies, remove_copy
 from .data import (
-    accept_copy,
-    describe_source,
     leave_data,
-    place_copy,
     prepare_copy,
     read_labels,
-    receive_archive,
     renew_place,
     require_room,
     seal_data,
-    send_archive,
 )
 from .files import compare_files, copy_files, delete_unused_files
 from .frames import ANSWER, FAILED, Failure, read_frame, send_frame

@@ -9,19 +9,11 @@ from dataclasses import field
 from functools import partial
 from typing import Any
 
+from overweave.agent.data.archives import receive_archive, send_archive
 from overweave.agent.data.sync import BY_CONTENTS, BY_TIMES, WITHOUT_LINKS, fetch_changes, serve_changes
+from overweave.agent.data.verification import accept_copy, describe_source, place_copy
 from overweave.agent.model.placement import RecordFields
-from overweave.agent.project.data import (
-    SourceData,
-    accept_copy,
-    describe_source,
-    place_copy,
-    prepare_copy,
-    read_labels,
-    receive_archive,
-    seal_data,
-    send_archive,
-)
+from overweave.agent.project.data import SourceData, prepare_copy, read_labels, seal_data
 from overweave.agent.project.frames import COPIED, DATA, END
 from overweave.core.errors import Interrupted, OverweaveError
 from overweave.core.frozen import frozen

@@ -1,0 +1,34 @@
+"""Copies all of some data with tar, for hosts without rsync."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from typing import TYPE_CHECKING
+
+from overweave.agent.project.data import NOT_DATA, TAR, create_place, locate_unfinished, split_path
+from overweave.agent.project.places import locate_data
+from overweave.agent.project.project import HostProject, receive_input, send_output
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+
+def send_archive(project: HostProject, key: str) -> None:
+    path = locate_data(project, key).path
+    folder, name = split_path(path)
+    options = ("--sparse", "--format=posix", "--anchored", *(f"--exclude=./{name}" for name in NOT_DATA))
+    send_output(f"{path} can't be read", *TAR, *options, "-C", folder, "-cf-", "--", name)
+
+
+def receive_archive(project: HostProject, key: str, labels: Mapping[str, str]) -> None:
+    """Unpack what `send_archive` streams, as an unfinished copy. A new volume gets these ``labels``."""
+    path = create_place(project, key, labels).path
+    shutil.rmtree(unfinished := locate_unfinished(path), ignore_errors=True)
+    os.makedirs(unfinished, 0o700)
+    os.mkdir(copy := f"{unfinished}/copy")
+    try:
+        receive_input(f"{path} can't be written", *TAR, "-C", copy, "-xpf-")
+    except BaseException:
+        shutil.rmtree(unfinished, ignore_errors=True)
+        raise
