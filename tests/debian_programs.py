@@ -1,4 +1,5 @@
-"""Debian's servers, unpacked into the lab's cache. Installing them would start their services."""
+"""Debian's programs, unpacked into the lab's cache. Installing them would start their services, or replace
+this machine's own version."""
 
 from __future__ import annotations
 
@@ -9,8 +10,12 @@ from pathlib import Path
 
 from tests.harness.tiers import skip_for_lack_of
 
+from overweave.core.errors import LabUnavailable
+from overweave.lab import rsync_builds
 from overweave.lab.locking import locked
 from overweave.lab.spec import cache_root
+
+RSYNC_VERSIONS = tuple(rsync_builds.SUITES)
 
 
 def unpack_programs(*packages: str) -> Path:
@@ -28,3 +33,12 @@ def unpack_programs(*packages: str) -> Path:
                     skip_for_lack_of(f"package lists from which apt can download {packages[0]}")
                 Path(work, "root/usr/bin").rename(folder)
     return folder
+
+
+def unpack_rsync(version: str) -> Path:
+    """Return a program that runs one of `RSYNC_VERSIONS` on this machine, as root. The first call downloads
+    it."""
+    try:
+        return rsync_builds.ensure_build(version, print).program
+    except LabUnavailable as error:
+        return skip_for_lack_of(f"Debian's rsync {version} ({error.message})")

@@ -107,9 +107,9 @@ def offer(disk: Path) -> None:
     (lists / f"{str(MOUNT).replace('/', '_')}_._Packages").symlink_to(MOUNT / "Packages")
 
 
-def download(names: Sequence[str], suite: str, rootfs: Path) -> None:
-    """Unpack packages and all that they need into ``rootfs``, whose cache of apt keeps the archives. Raises
-    `LabUnavailable`."""
+def download(names: Sequence[str], suite: str, rootfs: Path, mirror: str = "") -> None:
+    """Unpack packages and all that they need into ``rootfs``, whose cache of apt keeps the archives. With a
+    ``mirror``, they lack the suite's later security updates. Raises `LabUnavailable`."""
     rootfs.mkdir(parents=True)
     fetched = run(
         *("setpriv", "--pdeathsig", "KILL"),
@@ -117,6 +117,7 @@ def download(names: Sequence[str], suite: str, rootfs: Path) -> None:
         *("mmdebstrap", "--variant=extract", "--format=directory", "--skip=cleanup/apt/cache"),
         *(f"--aptopt={option}" for option in apt_options()),
         *(f"--include={','.join(names)}", suite, str(rootfs)),
+        *([mirror] if mirror else []),
         timeout=BUILD_SECONDS,
     )
     if not fetched.ok:
