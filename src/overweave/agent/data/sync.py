@@ -1,7 +1,7 @@
 """Brings an unfinished copy up to date with rsync, while a service may still write to its source.
 
-The source runs rsync's daemon on its standard streams, read-only and confined to the data. So neither the
-target nor a link that a container puts there leads to any other file. The tool relays the two streams.
+The source runs a confined daemon on its standard streams, and the target pulls. The tool relays the two
+streams.
 """
 
 from __future__ import annotations
@@ -13,16 +13,17 @@ import re
 import select
 import shutil
 import subprocess
-import tempfile
 import threading
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.placement import RecordFields
-from overweave.agent.project.data import NOT_DATA, locate_unfinished, split_path
+from overweave.agent.project.data import NOT_DATA, locate_unfinished
 from overweave.agent.project.frames import CHUNK_BYTES, COPIED, DATA, END, Failure, read_chunks, send_frame
 from overweave.agent.project.origins import walk_paths
 from overweave.agent.project.places import locate_data
 from overweave.agent.project.project import OUTPUT_LINES, HostProject, run_program, start_program
+
+from .daemon import ADDRESS, start_daemon
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -34,17 +35,6 @@ FIRST_TO_NEGOTIATE = (3, 2)
 BY_TIMES, BY_CONTENTS, WITHOUT_LINKS = "times", "contents", "links"
 """How a pass finds what differs. The last also copies all hard-linked files anew: writing in place can't part
 two names that the source no longer links."""
-DAEMON_CONFIG = """\
-log file = /dev/null
-reverse lookup = no
-[data]
-path = %OVERWEAVE_FOLDER%
-read only = yes
-use chroot = yes
-numeric ids = yes
-uid = 0
-gid = 0
-"""
 OPTIONS = (
     *("--archive", "--hard-links", "--acls", "--xattrs", "--numeric-ids", "--sparse", "--inplace"),
     *("--modify-window=-1", "--info=progress2", "--no-human-readable", "--delete-excluded"),
@@ -79,20 +69,8 @@ def has_few_files(top: str) -> bool:
 def serve_changes(project: HostProject, key: str, paths: RecordFields) -> None:
     """Answer the `fetch_changes` of another host. That one reports what goes wrong here."""
     project.set_fields(paths)
-    folder, name = split_path(locate_data(project, key).path)
-    # The configuration has no way to quote a name.
-    pattern = re.sub(rb"[^\w.-]", b"?", os.fsencode(name)).decode()
-    with tempfile.NamedTemporaryFile("w", dir="/run", prefix="overweave-") as config:
-        config.write(DAEMON_CONFIG + ("" if name == "." else f"include = /{pattern}\nexclude = *\n"))
-        config.flush()
-        with start_program(
-            "",
-            *("rsync", "--server", "--daemon", f"--config={config.name}", "."),
-            variables={"OVERWEAVE_FOLDER": folder},
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-        ) as process:
-            _relay_streams(process, lambda: None)
+    with start_daemon(locate_data(project, key).path) as process:
+        _relay_streams(process, lambda: None)
 
 
 def fetch_changes(
@@ -111,7 +89,7 @@ def fetch_changes(
     options = ["--fuzzy", "--delete-delay"] if finds_renamed else ["--delete-during"]
     options += [] if method == BY_TIMES else ["--checksum"]
     options += ["-z" if negotiates else "-zz"]
-    words = (*OPTIONS, *options, "--blocking-io", f"--rsh={REMOTE_SHELL}", "source::data/", f"{copy}/")
+    words = (*OPTIONS, *options, "--blocking-io", f"--rsh={REMOTE_SHELL}", ADDRESS, f"{copy}/")
     pipes: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     with start_program("", "sh", "-c", CLIENT, "sh", *words, **pipes) as process:
         report = _Report(process.stderr)

@@ -42,8 +42,9 @@ if TYPE_CHECKING:
 ENGINE_SECONDS = 120
 OUTPUT_LINES = 15
 ENVIRONMENT = {
-    # Credential helpers are often there, and sudo on RHEL leaves it out.
-    "PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/local/bin",
+    # A relative entry could lead into a container's data. Credential helpers are often in the last, and sudo
+    # on RHEL leaves it out.
+    "PATH": ":".join((*filter(os.path.isabs, os.get_exec_path()), "/usr/local/bin")),
     "HOME": os.path.expanduser("~root"),
     "DOCKER_HOST": f"unix://{SOCKET}",
     "COMPOSE_IGNORE_ORPHANS": "1",
