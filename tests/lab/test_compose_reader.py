@@ -2,6 +2,8 @@
 
 import json
 import os
+import random
+import re
 import subprocess
 
 import pytest
@@ -10,6 +12,8 @@ from tests.lab.projects import PLUGIN
 from tests.unit.inventory.test_compose import CASES, MAIN, OVERRIDE, TIED, write_files
 
 from overweave.agent.model.placement import make_empty_record
+from overweave.agent.project.evidence import hide_secrets
+from overweave.agent.project.project import ENVIRONMENT
 from overweave.inventory.compose.read import read_project
 from overweave.lab.image import ensure_engine_image
 from overweave.projects.planning.shipment import choose_folder, pack_services
@@ -49,9 +53,9 @@ configs: {site: {file: conf/site}}
 PROJECTS = (SHIPPED, {MAIN: TIED}, *(files for files, _ in CASES.values()))
 
 
-def ask_compose(program, folder):
+def ask_compose(program, folder, shell=None):
     """Return the project as Compose resolves it in a folder."""
-    output = subprocess.check_output((program, "config", "--format=json"), cwd=folder, env={})
+    output = subprocess.check_output((program, "config", "--format=json"), cwd=folder, env=shell or {})
     return json.loads(output)
 
 
@@ -132,3 +136,70 @@ def test_own_reader_agrees_with_compose(tmp_path, monkeypatch):
         }, files
         for name, whole in project["services"].items() if files is SHIPPED else ():
             assert_host_resolves_the_same(program, bundle, name, whole, tmp_path / f"host of {name}")
+
+
+AWKWARD = (*"$'\"\\# \t=`%ü€\N{KEY}", "$$", "${X}", "$X ", " #", "\\n", "\\\\", "\n", "\r\n", "\n\n  ")
+WORD = re.compile(r"w\d{6}")
+SECRETS_PER_SOURCE = 40
+
+
+def make_secret(rng):
+    """Return words, by which any rest of the secret is known, with awkward characters around them."""
+    pieces = (rng.choices(AWKWARD, k=rng.randrange(4)) for _ in range(rng.randint(1, 4)))
+    first, *others = ("".join(piece) for piece in pieces)
+    return first + "".join(f"w{rng.randrange(10**6):06}{piece}" for piece in others or [""])
+
+
+def write_assignment(name, value, quote):
+    """Return a statement of an env file that Compose accepts. It need not stand for exactly this value."""
+    if quote == "'":
+        text = re.sub(r"\\+(?='|\Z)", "", value).replace("'", "\\'")
+    elif quote == '"':
+        text = re.sub(r'[\\"$]', r"\\\g<0>", value)
+    else:
+        text = re.sub(r"[\r\n]", "", value).replace("$", "$$").lstrip("'\" \t")
+    return f"{name}={quote}{text}{quote}"
+
+
+def test_generated_secrets_are_hidden_as_compose_resolves_them(tmp_path, monkeypatch):
+    program = ensure_engine_image(CURRENT, print).rootfs / PLUGIN.lstrip("/")
+    (tmp_path / "docker").write_text(f'#!/bin/sh\nshift; exec {program} "$@"\n')
+    (tmp_path / "docker").chmod(0o755)
+    monkeypatch.setitem(ENVIRONMENT, "PATH", str(tmp_path))
+    rng = random.Random(int(os.environ.get("OVERWEAVE_SEED", "1")))
+    # The names don't tell that these are secrets.
+    shell = {f"SHELL_{number}_NAME": make_secret(rng) for number in range(SECRETS_PER_SOURCE)}
+    quotes = {f"FILE_{number}_NAME": ("", "'", '"')[number % 3] for number in range(3 * SECRETS_PER_SOURCE)}
+    lines = [write_assignment(name, make_secret(rng), quote) for name, quote in quotes.items()]
+    names = [*shell, *quotes]
+    project = {
+        "services": {
+            "app": {"image": "x", "secrets": names},
+            "witness": {"image": "x", "environment": names},
+        },
+        "secrets": {name: {"environment": name} for name in names},
+    }
+    text = "".join(line + rng.choice(("\n", "\r\n", " # a comment\n")) for line in lines)
+    source = write_files(tmp_path, {MAIN: json.dumps(project), ".env": text}, newline="")
+    for name, value in shell.items():
+        monkeypatch.setenv(name, value)
+    bundle = read_bundle(source, ["host1"])
+    labels = {
+        "com.docker.compose.project.working_dir": str(unpack_shipment(bundle, "app", tmp_path / "host")),
+        "com.docker.compose.service": "app",
+    }
+    container = {
+        "Config": {"Labels": labels},
+        "State": {"Pid": 0},
+        "GraphDriver": {"Data": {"UpperDir": str(tmp_path)}},
+        "Mounts": [],
+    }
+    witnessed = ask_compose(program, source.file.parent, shell)["services"]["witness"]["environment"]
+    values = [witnessed[name].replace("$$", "$") for name in names]
+    assert values[: len(shell)] == list(shell.values())
+    printed = [part for value in values for part in (value, json.dumps(value), *value.splitlines())]
+    log = "".join(f"it has {part} there\n" for part in printed)
+    assert len(set(WORD.findall(log))) > len(names)
+    for hidden in (hide_secrets(log, container), bundle.remote.redact(log)):
+        assert [line for line in hidden.splitlines() if WORD.search(line)] == []
+        assert hidden.count("it has ") == len(printed)

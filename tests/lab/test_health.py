@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 from tests.lab.marks import CURRENT
-from tests.lab.projects import SERVER, Project, create_project_bed
+from tests.lab.projects import SERVER, Project, create_project_bed, use_containerd_store
 
 from overweave.agent.health.crashes import EXIT_MESSAGE
 from overweave.lab.waiting import wait_for
@@ -72,3 +72,49 @@ def test_forgotten_crashes_a_lost_network_and_a_second_database_are_red_and_thei
 
         shop.on(2, "docker compose up -d --no-recreate --scale db=2 db")
         assert "shop-db-2 can write to shop_data" in cure_only_error(shop)["seen"]
+
+
+LEAKING = """\
+x-leaking: &leaking
+  image: IMAGE
+  stop_signal: KILL
+  secrets: [password, {source: key, target: /etc/key.pem}]
+  command: sh -c 'until [ -e /crash ]; do sleep 0.2; done; cat /run/secrets/password /etc/key.pem; exit 3'
+services:
+  looping: {<<: *leaking, restart: always}
+  ended: *leaking
+  unhealthy:
+    <<: *leaking
+    command: sleep 9999
+    healthcheck:
+      test: "[ ! -e /crash ] || { printf %4090s; cat /run/secrets/password; exit 1; }"
+      interval: 1s
+      retries: 1
+secrets: {password: {environment: DB_PASSWORD}, key: {environment: SIGNING}}
+"""
+
+
+def test_no_report_has_a_secret_also_once_the_host_has_the_variables_of_another_release(tmp_path):
+    with create_project_bed(CURRENT, tmp_path) as bed:
+        use_containerd_store(bed, "host2")
+        shop = Project(bed, "shop")
+        shop.write({"compose.yaml": LEAKING, ".env": 'SIGNING="leak \\"one\\"\\nleak\\\\two\nleak three"\n'})
+        shop.up(
+            *shop.place(looping=12, ended=12, unhealthy=12), environment={"DB_PASSWORD": "leak$'4\"\\ü #\n"}
+        ).ok()
+        for number in (1, 2):
+            shop.on(number, "for id in $(docker compose ps -q); do docker exec $id touch /crash; done")
+            shop.on(number, "sed -i s/leak/next/g .env")
+
+        def list_logs():
+            findings = json.loads(ask(shop, "check", "--json").out)["findings"]
+            return [finding["log"] for finding in findings if finding.get("log")]
+
+        wait_for(lambda: len(list_logs()) == 6, 120, "a finding for each container")
+        lines = {line for log in list_logs() for line in log}
+        assert lines == {"[redacted]", "health check: [redacted]..."}
+        for task in ("check", "status", "doctor"):
+            said = ask(shop, task).said
+            assert "[redacted]" in said
+            assert "leak" not in said
+        assert not any("leak" in path.read_text() for path in bed.home.rglob("*.log"))

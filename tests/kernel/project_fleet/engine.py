@@ -87,6 +87,8 @@ class Engine:
                 return [self._describe(c) for c in reversed(self.containers) if c.is_running or query]
             case ["containers", key, "json"]:
                 return next((self._inspect(c) for c in self.containers if key in (c.id, c.name)), None)
+            case ["containers", _, "archive"]:
+                return None  # A container has no files of its own.
             case ["volumes"]:
                 return {"Volumes": list(self.volumes.values())}
             case ["volumes", name]:

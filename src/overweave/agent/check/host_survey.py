@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from overweave.agent.linux.listeners import list_tcp_listeners
 from overweave.agent.model.addresses import HOLD_LABEL
 from overweave.agent.model.records import PROBE_LABEL, RESERVED_ADDRESSES, SWARM_TASK_LABEL, is_ip
-from overweave.agent.runtime.engine import EngineClient, EngineError, shorten_start_error
+from overweave.agent.runtime.engine import EngineClient, EngineError, describe_start_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
@@ -142,7 +142,7 @@ class HostSurveyor:
             if SWARM_ERROR.search(error) or (is_ours and NETWORK_ERROR.search(error)):
                 yield (
                     min(entry["Names"], key=lambda name: name.count("/")).lstrip("/"),
-                    shorten_start_error(error),
+                    error,
                 )
 
     def _count_pool_usage(self, networks: Mapping[str, Any]) -> Iterator[PoolUse]:
@@ -172,7 +172,7 @@ def _find_ingress_network_id(networks: Any) -> str:
 def _find_start_error(container: Any) -> str:
     """Return why a container that its restart policy wants running did not start; "" for any other."""
     restarts = container and container["HostConfig"]["RestartPolicy"]["Name"] not in ("", "no")
-    return str(container["State"]["Error"]) if restarts else ""
+    return describe_start_error(container) if restarts else ""
 
 
 def list_used_addresses(network: Any) -> list[str]:

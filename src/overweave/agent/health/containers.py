@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.model.vitals import Vitals
 from overweave.agent.project.state import get_label, get_name, has_finished, has_volume, parse_time
-from overweave.agent.runtime.engine import EngineClient, shorten_start_error
+from overweave.agent.runtime.engine import EngineClient, describe_start_error
 
 from .crashes import CrashLog
 
@@ -81,7 +81,7 @@ class ContainerObserver:
             is_entrance=bool(settings.get("PortBindings")) or settings["NetworkMode"] == "host",
             exit_code=state["ExitCode"],
             was_out_of_memory=bool(state.get("OOMKilled")),
-            start_error=shorten_start_error(state["Error"]),
+            start_error=describe_start_error(container),
             restarts=container["RestartCount"],
         )
         if vitals.is_alive:
