@@ -14,8 +14,9 @@ removes its old container and adds it again. Otherwise, run the same command lat
 If your inventory places the service, enter its new host there. The command must stop at an error: for
 PostgreSQL, set `RESTORE='psql -U postgres -v ON_ERROR_STOP=1'`.
 
-Where it stops: if the host answers, if the service is not placed there, if the backup is empty, or if the
-restore fails or changes nothing. The same command then begins anew, and sets aside what was restored.
+Where it stops: if the host answers, if the service is not placed there, if the backup is empty, cut off or
+damaged, or if the restore fails or changes nothing. The same command then begins anew, and sets aside what
+was restored.
 
 How to undo: the old data stays on the lost host, and `overweave up --place SERVICE=HOST --use-data SERVICE`
 goes back to it. What was written since the fail-over is not in it.
@@ -34,6 +35,7 @@ from overweave.cli import runbook
         "to": "the host that takes the service",
         "backup": "the backup, a file on this machine",
         "restore": "the shell command that reads the backup in the service's container",
+        "skip-backup-check": "restore the backup even if it is empty, cut off or damaged",
         "skip-unreachable": "has no effect: the fail-over always goes on without the hosts that don't answer",
     },
     positional=["host", "service", "to", "backup"],
@@ -56,6 +58,7 @@ def fail_over(
     env_file: list[str] | None = None,
     instructions: runbook.Instructions = runbook.INSTRUCTIONS,
     skip_unreachable: bool = False,
+    skip_backup_check: bool = False,
 ) -> None:
     """
     Fail a service over, restore its backup, and take its host back.
@@ -65,6 +68,9 @@ def fail_over(
     Example: overweave runbook.fail-over db1 db db2 db.sql --restore "$RESTORE"
     """
     selection = runbook.Selection(compose, project, env_file)
+
+    def check_backup() -> None:
+        runbook.require_backup(backup, restore, skip_check=skip_backup_check)
 
     def restore_backup() -> None:
         runbook.restore_elsewhere(
@@ -79,6 +85,7 @@ def fail_over(
             inventory=inventory,
             yes=yes,
             dry_run=dry_run,
+            skip_backup_check=skip_backup_check,
         )
 
     def take_back() -> None:
@@ -89,7 +96,7 @@ def fail_over(
         runbook.catch_up(c, inventory, yes=yes)
 
     steps = [
-        runbook.Step("check", "check the backup", lambda: runbook.require_backup(backup, restore)),
+        runbook.Step("check", "check the backup", check_backup),
         runbook.Step("restore", f"shut {host} out, and restore the backup on {to}", restore_backup),
         runbook.Step("return", f"add {host} again, if it is back", take_back),
     ]

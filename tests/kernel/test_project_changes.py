@@ -270,6 +270,7 @@ def test_fail_over_restores_the_running_release_before_the_service_has_a_network
     ("command", "text", "message"),
     [
         ("cat > restored", " \n", "is empty"),
+        ("cat > restored", "-- PostgreSQL database dump\nCOPY orders FROM stdin;\n1\n", "is cut off"),
         ("cat > restored; echo duplicate key >&2; exit 3", "rows", "exited with 3:\n    duplicate key"),
         ("touch restored", "rows", "has not read the backup"),
         ("cat", "rows", "has changed nothing"),

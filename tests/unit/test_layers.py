@@ -49,6 +49,7 @@ THIRD_PARTY_IMPORTERS = {
     "jinja2": ("core/render",),
     "rich": ("cli/",),
     "msgpack": ("backends/cluster_store/backup/snapshot",),
+    **dict.fromkeys(("backports", "compression", "lz4"), ("projects/backups/compressions",)),
 }
 """Third parties stay at the edge. `overlay/session` names Fabric's configuration, which it only hands on."""
 

@@ -14,6 +14,7 @@ from overweave.cli.execution.changes import (
     survey_releases,
 )
 from overweave.cli.execution.executor import FleetContext
+from overweave.cli.execution.host_work import require_backup
 from overweave.cli.execution.options import HOSTS, Options, exit_unless
 from overweave.cli.execution.projects import Selection
 from overweave.cli.execution.runner import TaskRun, start_run
@@ -65,12 +66,14 @@ def restore_elsewhere(
     inventory: str | None = None,
     yes: bool = False,
     dry_run: bool = False,
+    skip_backup_check: bool = False,
 ) -> None:
     """Shut a lost host out, and start its service on another. Nobody reaches the service until the shell
     ``command`` has restored the backup in it."""
+    require_backup(backup, command, skip_check=skip_backup_check)
     options = replace(_make_options(c, inventory, yes=yes), dry_run=dry_run, skip_unreachable=True)
     with start_run(c, options) as run:
-        restore = Restore(service, Path(backup), command)
+        restore = Restore(service, Path(backup), command, skip_backup_check)
         change = for_fail_over(_survey_service(run, service, selection), host, to, restore, instructions)
         outcome = perform_change(c, run, change)
         if dry_run:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 from overweave.core.command import change_script, query
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
@@ -12,8 +13,8 @@ from overweave.core.protocols import Activity
 from overweave.core.waiting import SystemClock, wait_until
 from overweave.overlay.gather import await_engines
 from overweave.overlay.session import connect
+from overweave.projects.backups import check
 from overweave.projects.daily.console import run_in_container
-from overweave.projects.data.backups import require_backup as require_backup
 
 from .executor import FleetContext
 from .options import CHANGING, HOSTS
@@ -75,6 +76,12 @@ def reboot_host(
         await_engines(run.session, REJOIN_SECONDS)
 
 
+def require_backup(file: str, command: str, *, skip_check: bool = False) -> None:
+    """Raise `UsageError` unless a backup is whole, as far as its format tells, and there is a command that
+    restores it."""
+    check.require_backup(file, command, skip_check=skip_check, show=partial(Progress(), ""))
+
+
 def feed_service(
     c: FleetContext,
     service: str,
@@ -83,9 +90,10 @@ def feed_service(
     inventory: str | None = None,
     *,
     yes: bool = False,
+    skip_backup_check: bool = False,
 ) -> None:
     """Run a shell command in a service's container, with a file of this machine as its input."""
-    require_backup(file, command)
+    require_backup(file, command, skip_check=skip_backup_check)
     project, _, service = service.rpartition("/")
     with (
         start_run(c, replace(HOSTS, inventory=inventory), skip_unreachable=True) as run,

@@ -16,7 +16,7 @@ from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
 from overweave.core.wording import split_comma_list
 from overweave.inventory.compose.read import require_distinct_projects
-from overweave.projects.data.backups import require_backup, warn_of_command
+from overweave.projects.backups.check import describe_backup, require_backup, warn_of_command
 from overweave.projects.hosts import drain
 from overweave.projects.hosts.staying import Staying
 from overweave.projects.planning.intent import Cause, Restore
@@ -297,7 +297,7 @@ def _move_services(
 def for_fail_over(survey: Survey, host: str, to: str, restore: Restore, instructions: Instructions) -> Change:
     """Return the change that starts a service of a lost host elsewhere, on a restored backup. The service may
     be written as PROJECT/SERVICE. Raises `UsageError` and `Refused`."""
-    require_backup(str(restore.backup), restore.command)
+    found = require_backup(str(restore.backup), restore.command, skip_check=restore.skips_check)
     lost, target = (find_host_name("", word, survey.fleet) for word in (host, to))
     name, service = find_lost_service(survey, lost, restore.service)
     if target in survey.away:
@@ -326,6 +326,7 @@ def for_fail_over(survey: Survey, host: str, to: str, restore: Restore, instruct
         question=f"This gives up the data of {service} on {lost}, and restores {restore.backup} on {target}.",
         result=f"{service} runs on {target}, with the data of {restore.backup}",
         notes=[
+            describe_backup(str(restore.backup), found, skip_check=restore.skips_check),
             "what was written since the backup is not in it, and no job runs",
             *warn_of_command(restore.command),
         ],

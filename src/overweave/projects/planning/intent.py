@@ -20,11 +20,13 @@ DRAIN_SECONDS, WAIT_SECONDS = 5.0, 600.0
 
 
 class Restore(NamedTuple):
-    """A shell ``command`` in a service's container reads the ``backup``, before anybody can reach it."""
+    """A shell ``command`` in a service's container reads the ``backup``, before anybody can reach it.
+    ``skips_check``: the backup need not be whole."""
 
     service: str
     backup: Path
     command: str
+    skips_check: bool = False
 
 
 class Cause(NamedTuple):

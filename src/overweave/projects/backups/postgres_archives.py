@@ -1,0 +1,111 @@
+"""Finds the end of an archive in the custom format of pg_dump. It has no closing mark, but begins with a list
+of its entries, and a block follows for each that has data."""
+
+from __future__ import annotations
+
+from .content import Content, CutOff, Damaged, Empty, Format
+
+NAME = "an archive of pg_dump"
+OLDEST_VERSION, NEWEST_VERSION = (1, 12), (1, 16)
+"""Those of PostgreSQL 9.0, and of 17 and 18."""
+CUSTOM_FORMAT = 1
+NO_DATA = 3
+TABLE_BLOCK, LARGE_OBJECTS_BLOCK = 1, 3
+MAX_KIND_BYTES = 64
+KINDS_OF_EMPTY_DATABASE = frozenset(
+    b"ENCODING,STDSTRINGS,SEARCHPATH,DATABASE,DATABASE PROPERTIES,SCHEMA,COMMENT,ACL".split(b",")
+)
+
+
+def judge_postgres_archive(content: Content) -> Format | None:
+    """Return the format of what `pg_dump -F custom` writes; None for other content. Raises a `Flaw`."""
+    if not content.head.startswith(b"PGDMP"):
+        return None
+    try:
+        major, minor, _, number_bytes, offset_bytes, kind = content.take(11)[5:]
+        if kind != CUSTOM_FORMAT or not OLDEST_VERSION <= (major, minor) <= NEWEST_VERSION:
+            return Format(f"{NAME} of an unknown version", has_end=False)
+        archive = _Archive(content, (major, minor), number_bytes, offset_bytes)
+        blocks = archive.count_blocks()
+    except EOFError:
+        raise CutOff(f"it is {NAME} that ends within its list of entries") from None
+    for done in range(blocks):
+        try:
+            archive.skip_block()
+        except EOFError:
+            raise CutOff(f"it is {NAME} with only {done} of its {blocks} blocks of data") from None
+    return Format(NAME)
+
+
+class _Archive:
+    def __init__(self, content: Content, version: tuple[int, int], number_bytes: int, offset_bytes: int):
+        self._content = content
+        self._version = version
+        self._number_bytes = number_bytes
+        self._offset_bytes = offset_bytes
+
+    def count_blocks(self) -> int:
+        """Read the header and the list of entries, and return how many of them have data."""
+        compression_bytes = 1 if self._version >= (1, 15) else 1 + self._number_bytes
+        self._content.skip(compression_bytes)
+        self._skip_numbers(7)  # the time
+        self._skip_texts(3)  # the database, and the versions of the server and of pg_dump
+        blocks = 0
+        is_empty = True
+        for _ in range(self._read_number()):
+            kind, has_data = self._read_entry()
+            blocks += has_data
+            is_empty &= kind in KINDS_OF_EMPTY_DATABASE
+        if is_empty:
+            raise Empty
+        return blocks
+
+    def _read_entry(self) -> tuple[bytes, bool]:
+        """Return an entry's kind, and whether it has data."""
+        self._skip_numbers(2)  # its ID, and whether it can have data
+        self._skip_texts(3)  # two OIDs, and its name
+        if not 0 < (length := self._read_number()) <= MAX_KIND_BYTES:
+            raise self._make_damage()
+        kind = self._content.take(length)
+        self._skip_numbers(1)  # its section
+        self._skip_texts(5)  # three statements, its schema and its tablespace
+        self._skip_texts(self._version >= (1, 14))  # its access method
+        self._skip_numbers(self._version >= (1, 16))  # its kind of relation
+        self._skip_texts(2)  # its owner, and whether it has OIDs
+        while (length := self._read_number()) >= 0:  # its dependencies
+            self._content.skip(length)
+        return kind, self._content.take(1 + self._offset_bytes)[0] != NO_DATA
+
+    def skip_block(self) -> None:
+        (kind,) = self._content.take(1)
+        self._skip_numbers(1)  # the ID of its entry
+        if kind == TABLE_BLOCK:
+            self._skip_chunks()
+        elif kind == LARGE_OBJECTS_BLOCK:
+            while self._read_number():
+                self._skip_chunks()
+        else:
+            raise self._make_damage()
+
+    def _skip_chunks(self) -> None:
+        while length := self._read_number():
+            if length < 0:
+                raise self._make_damage()
+            self._content.skip(length)
+
+    def _read_number(self) -> int:
+        data = self._content.take(1 + self._number_bytes)
+        if data[0] > 1:
+            raise self._make_damage()
+        value = int.from_bytes(data[1:], "little")
+        return -value if data[0] else value
+
+    def _skip_numbers(self, count: int) -> None:
+        self._content.skip(count * (1 + self._number_bytes))
+
+    def _skip_texts(self, count: int) -> None:
+        for _ in range(count):
+            self._content.skip(self._read_number())
+
+    def _make_damage(self) -> Damaged:
+        return Damaged(f"it is {NAME} that makes no sense at byte {self._content.position}")

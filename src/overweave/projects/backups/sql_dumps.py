@@ -1,0 +1,153 @@
+"""Finds the end of a dump in SQL. Each dump opens with lines that others close, so a file may hold several
+dumps, and further statements."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections import Counter
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from .content import HEAD_BYTES, UNKNOWN, Content, CutOff, Damaged, Empty, Format
+
+OPENING_BYTES = 4096
+"""A dump opens within these, perhaps after the warnings that a terminal has mixed in."""
+MAX_MARK_BYTES = 256
+PREAMBLE = re.compile(
+    rb"^(--|SET (@|\w+ = )|SELECT pg_catalog\.set_config\(|\\(un)?restrict |/\*M?!\d+(\\-| SET )"
+    rb"|PRAGMA foreign_keys=OFF;|BEGIN TRANSACTION;|COMMIT;).*",
+    re.MULTILINE,
+)
+"""The lines that the programs write for a database without any table. A server takes them without an error,
+and changes its files all the same when it stops."""
+
+
+class Bracket(NamedTuple):
+    """The patterns of a line and of the one that closes it, which messages show as ``shown``."""
+
+    opening: bytes
+    closing: bytes
+    shown: str
+
+
+class Dialect(NamedTuple):
+    """A line of the pattern ``sign`` near its start identifies a dump. The program writes ``failure`` if it
+    could not read all."""
+
+    name: str
+    sign: bytes
+    brackets: tuple[Bracket, ...]
+    failure: bytes = rb"(?!)"
+
+
+DIALECTS = (
+    Dialect(
+        "a dump of PostgreSQL",
+        rb"-- PostgreSQL database (cluster )?dump\r*$",
+        (
+            Bracket(
+                rb"-- PostgreSQL database dump",
+                rb"-- PostgreSQL database dump complete",
+                "-- PostgreSQL database dump complete",
+            ),
+            Bracket(
+                rb"-- PostgreSQL database cluster dump",
+                rb"-- PostgreSQL database cluster dump complete",
+                "-- PostgreSQL database cluster dump complete",
+            ),
+            # Without its line feed, the key may be cut off.
+            Bracket(rb"\\restrict \w+", rb"\\unrestrict (?:\w{63}|\w+(?=\r*\n))", "\\unrestrict"),
+        ),
+    ),
+    Dialect(
+        "a dump of MySQL or MariaDB",
+        rb"-- (MySQL|MariaDB) dump \d|/\*M!999999\\-|/\*!40101 SET @(OLD_|saved_cs_client)|<mysqldump ",
+        (
+            Bracket(rb"-- (?:MySQL|MariaDB) dump \d.*", rb"-- Dump completed.*", "-- Dump completed"),
+            # These remain with --skip-comments.
+            Bracket(
+                rb"/\*!40111 SET @OLD_SQL_NOTES=.*",
+                rb"/\*!40111 SET SQL_NOTES=.*;",
+                "SET SQL_NOTES=@OLD_SQL_NOTES",
+            ),
+            Bracket(
+                rb"/\*M!100616 SET @OLD_NOTE_VERBOSITY=.*",
+                rb"/\*M!100616 SET NOTE_VERBOSITY=.*;",
+                "SET NOTE_VERBOSITY=@OLD_NOTE_VERBOSITY",
+            ),
+            Bracket(rb"<mysqldump .*", rb"</mysqldump>", "</mysqldump>"),
+        ),
+    ),
+    Dialect(
+        "a dump of SQLite",
+        rb"PRAGMA foreign_keys=OFF;\r*\nBEGIN TRANSACTION;",
+        (Bracket(rb"BEGIN TRANSACTION;", rb"COMMIT;", "COMMIT;"),),
+        failure=rb"ROLLBACK; -- due to errors",
+    ),
+)
+
+
+def judge_text(content: Content) -> Format:
+    """Return the format of a dump in SQL, or `UNKNOWN`. Raises a `Flaw`."""
+    is_utf16 = content.head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    if is_utf16:
+        content = _decode_utf16(content)
+    if content.head.startswith(codecs.BOM_UTF8):
+        content.skip(len(codecs.BOM_UTF8))
+    head = content.head[content.position :]
+    if head.startswith(b"PGDMP"):
+        raise Damaged("this archive of pg_dump was saved as text, as by `>` in PowerShell")
+    if len(content.head) < HEAD_BYTES and not PREAMBLE.sub(b"", head).strip(b" \t\r\n\0"):
+        raise Empty
+    signs = {
+        sign.start(): dialect
+        for dialect in DIALECTS
+        if (sign := re.search(rb"(?m)^(%b)" % dialect.sign, head[:OPENING_BYTES]))
+    }
+    if not signs:
+        return UNKNOWN
+    dialect = signs[min(signs)]
+    return Format(dialect.name, _require_closed(content, dialect), is_utf16)
+
+
+def _decode_utf16(content: Content) -> Content:
+    chunks = codecs.iterdecode(content.iter_chunks(), "utf-16", "replace")
+    return Content(lambda _: next(chunks, "").encode())
+
+
+def _require_closed(content: Content, dialect: Dialect) -> bool:
+    """Raise a `Flaw` unless a dump closes all that it opens, and return whether it opens anything."""
+    patterns = [dialect.failure, *(pattern for bracket in dialect.brackets for pattern in bracket[:2])]
+    # Most lines are rejected by their first byte.
+    marks = re.compile(rb"\n(?=[-\\/<BCR])(?:%b)\r*(?=\n|\Z)" % b"|".join(b"(%b)" % p for p in patterns))
+    unclosed = Counter[Bracket]()
+    last_line = b""
+    for lines in _iter_whole_lines(content):
+        for mark in marks.finditer(lines):
+            if mark.lastindex == 1:
+                raise Damaged(f"it ends with `{mark[1].decode()}`, so a part of the database was unreadable")
+            number, is_closing = divmod((mark.lastindex or 0) - 2, 2)
+            bracket = dialect.brackets[number]
+            unclosed[bracket] = max(0, unclosed[bracket] + (-1 if is_closing else 1))
+        last_line = lines.rstrip().rpartition(b"\n")[2] or last_line
+    for bracket in dialect.brackets:
+        if unclosed[bracket]:
+            raise CutOff(f"it is {dialect.name} without the closing line `{bracket.shown}`")
+    if not unclosed and not last_line.endswith(b";") and not last_line.startswith(b"--"):
+        raise CutOff(f"it is {dialect.name} that ends within a statement")
+    return bool(unclosed)
+
+
+def _iter_whole_lines(content: Content) -> Iterator[bytes]:
+    """Yield the text in parts that split no mark. Each line follows a line feed; a long one loses its
+    middle."""
+    rest = b"\n"
+    for chunk in content.iter_chunks():
+        text = rest + chunk
+        end = text.rfind(b"\n")
+        yield text[: end + 1]
+        rest = text[end:]
+        if len(rest) > 2 * MAX_MARK_BYTES:
+            rest = rest[:MAX_MARK_BYTES] + rest[-MAX_MARK_BYTES:]
+    yield rest
