@@ -25,7 +25,7 @@ KERNEL_PROGRAMS = {
 }
 LAB_PROGRAMS = {**requirements.PACKAGES, **requirements.BUILD_PACKAGES}
 PROGRAMS_BY_TEST = {
-    "kernel/test_project_": {"rsync": "rsync", "mmdebstrap": "mmdebstrap"},
+    "kernel/test_project_": {"rsync": "rsync", "filefrag": "e2fsprogs", "mmdebstrap": "mmdebstrap"},
     "browser/": {"chromium": "chromium", "chromedriver": "chromium-driver"},
     "unit/test_vagrant.py": {
         "vagrant": "vagrant",

@@ -15,6 +15,7 @@ from tests.kernel.test_project_data import Shop
 from tests.kernel.test_project_moves import MOVE, VOLUME, run_until_stop
 
 from overweave.agent.data.daemon import FOLDER, start_daemon
+from overweave.agent.project.project import ENVIRONMENT
 
 pytestmark = pytest.mark.kernel
 SETTINGS = (
@@ -70,7 +71,10 @@ def fetch_from_daemon(data, name, target):
     return {path.name: path.read_text() for path in target.rglob("*") if path.is_file()}
 
 
-def test_link_does_not_lead_the_daemon_out_of_the_data(tmp_path):
+@pytest.mark.parametrize("version", RSYNC_VERSIONS)
+def test_link_does_not_lead_the_daemon_out_of_the_data(tmp_path, monkeypatch, version):
+    (tmp_path / "rsync").symlink_to(unpack_rsync(version))
+    monkeypatch.setitem(ENVIRONMENT, "PATH", f"{tmp_path}:{os.defpath}")
     (data := tmp_path / "volume").mkdir()
     (outside := tmp_path / "outside").write_text("the host's")
     (data / "row").write_text("text")

@@ -46,11 +46,11 @@ def count_bytes(host, limit=float("inf"), error=Interrupted):
     host.on_send = lambda data: data
 
 
-def run_until_stop(shop, command=MOVE):
+def run_until_stop(shop, command=MOVE, source=None):
     """Run a move as far as the service runs, and return the other steps."""
     steps = shop.plan(command).plan.steps
     tool.run_steps(shop.hosts, steps[: (stop := [*map(str, steps)].index("stop db"))])
-    assert shop.find(shop.c).is_running
+    assert shop.find(source or shop.c).is_running
     return steps[stop:]
 
 

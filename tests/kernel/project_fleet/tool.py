@@ -101,13 +101,11 @@ def list_data_rows(hosts, project="shop"):
     return list_data(session, project, projects[project]) if project in projects else []
 
 
-def run_steps(hosts, steps, cut=None):
+def run_steps(hosts, steps, cut=None, progress=lambda host, text: None):
     """Run steps. ``cut`` is a step's index, and the number of its messages after which the connection
     ends."""
     cancel = CancelFlag()
-    context = StepContext(
-        {host.name: host for host in hosts}, None, SystemClock(cancel), cancel, lambda *_: None
-    )
+    context = StepContext({host.name: host for host in hosts}, None, SystemClock(cancel), cancel, progress)
     for step in steps[: cut[0]] if cut else steps:
         step.run(context)
     if not cut:

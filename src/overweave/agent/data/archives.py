@@ -10,6 +10,8 @@ from overweave.agent.project.data import NOT_DATA, TAR, create_place, locate_unf
 from overweave.agent.project.places import locate_data
 from overweave.agent.project.project import HostProject, receive_input, send_output
 
+from .checksums import list_attributes
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
@@ -27,6 +29,9 @@ def receive_archive(project: HostProject, key: str, labels: Mapping[str, str]) -
     shutil.rmtree(unfinished := locate_unfinished(path), ignore_errors=True)
     os.makedirs(unfinished, 0o700)
     os.mkdir(copy := f"{unfinished}/copy")
+    # The files would inherit an ACL from the folders above.
+    for name in list_attributes(copy):
+        os.removexattr(copy, name)
     try:
         receive_input(f"{path} can't be written", *TAR, "-C", copy, "-xpf-")
     except BaseException:

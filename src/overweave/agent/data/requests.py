@@ -33,6 +33,7 @@ class MoveSurvey(TypedDict):
     """``rsync`` is the answer of `find_rsync`."""
 
     rsync: Sequence[int]
+    has_selinux: bool
     places: dict[str, PlaceSurvey]
 
 
@@ -53,7 +54,9 @@ def survey_moves(
             name=split_path(place.path)[1],
             is_small=key in sources and has_few_files(place.path),
         )
-    return MoveSurvey(rsync=find_rsync(), places=places)
+    return MoveSurvey(
+        rsync=find_rsync(), has_selinux=os.path.exists("/sys/fs/selinux/enforce"), places=places
+    )
 
 
 def find_hidden_data(

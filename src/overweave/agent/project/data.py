@@ -29,7 +29,8 @@ from .state import LABEL
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-TAR = ("tar", "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*", "--blocking-factor=128")
+TAR = ("tar", "--numeric-owner", "--xattrs", "--xattrs-include=*", "--blocking-factor=128")
+"""ACLs travel as attributes: --acls would go by the users' names, whose numbers differ between hosts."""
 NOT_DATA = ("lost+found", UNFINISHED)
 """These names at the top of a folder are not copied."""
 

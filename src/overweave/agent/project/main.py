@@ -15,10 +15,17 @@ from typing import TYPE_CHECKING, Any
 from overweave.agent.addresses.holders import hold_addresses, remove_holders
 from overweave.agent.addresses.requests import forget_addresses, survey_addresses, write_addresses
 from overweave.agent.data.archives import receive_archive, send_archive
+from overweave.agent.data.holes import fetch_sparse_files, serve_sparse_files
 from overweave.agent.data.requests import find_hidden_data, survey_moves
 from overweave.agent.data.sharing import list_sharing_groups
 from overweave.agent.data.sync import fetch_changes, serve_changes
-from overweave.agent.data.verification import accept_copy, describe_source, place_copy
+from overweave.agent.data.verification import (
+    accept_copy,
+    describe_source,
+    place_copy,
+    send_entries,
+    treat_differences,
+)
 from overweave.agent.images.archives import send_image
 from overweave.agent.images.copies import describe_image, find_image, receive_image
 from overweave.agent.images.making import build_images, list_image_volumes, pull_by_digest, pull_image
@@ -75,6 +82,8 @@ UNLOCKED: tuple[Any, ...] = (
     survey_projects,
     send_archive,
     serve_changes,
+    serve_sparse_files,
+    send_entries,
     describe_source,
     read_labels,
     send_image,
@@ -119,6 +128,8 @@ WRITING: tuple[Any, ...] = (
     remove_copy,
     prepare_copy,
     fetch_changes,
+    fetch_sparse_files,
+    treat_differences,
     receive_archive,
     place_copy,
     accept_copy,

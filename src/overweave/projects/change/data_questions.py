@@ -51,7 +51,7 @@ def survey_mover(session: Session, decided: Decisions) -> Mover:
         keys = sources.get(host, []), targets.get(host, [])
         if not states[host].machine:
             # It gets Docker first, and is asked then.
-            return MoveSurvey(rsync=MIN_VERSION, places=dict.fromkeys(keys[1], NO_PLACE))
+            return MoveSurvey(rsync=MIN_VERSION, has_selinux=False, places=dict.fromkeys(keys[1], NO_PLACE))
         return decided.bundle.remote.call(session, host, survey_moves, *keys, states[host].paths)
 
     if sources:

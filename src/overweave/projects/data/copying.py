@@ -4,24 +4,44 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import field
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from overweave.agent.data.archives import receive_archive, send_archive
-from overweave.agent.data.sync import BY_CONTENTS, BY_TIMES, WITHOUT_LINKS, fetch_changes, serve_changes
-from overweave.agent.data.verification import accept_copy, describe_source, place_copy
+from overweave.agent.data.holes import fetch_sparse_files, serve_sparse_files
+from overweave.agent.data.sync import (
+    BY_CONTENTS,
+    BY_TIMES,
+    WITHOUT_BASE,
+    PassSettings,
+    fetch_changes,
+    serve_changes,
+)
+from overweave.agent.data.verification import (
+    GIVE_UP,
+    REMOVE,
+    REPORT,
+    RESEND,
+    SourceDescription,
+    accept_copy,
+    describe_source,
+    place_copy,
+    send_entries,
+    treat_differences,
+)
 from overweave.agent.model.placement import RecordFields
-from overweave.agent.project.data import SourceData, prepare_copy, read_labels, seal_data
+from overweave.agent.project.data import prepare_copy, read_labels, seal_data
 from overweave.agent.project.frames import COPIED, DATA, END
 from overweave.core.errors import Interrupted, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.parallel import run_parallel, start_in_background
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Activity
 from overweave.core.wording import format_size
 from overweave.projects.steps.base import ProjectStep, explain_failure
-from overweave.projects.survey.remote import CopyProgress, Request
+from overweave.projects.survey.remote import Answer, CopyProgress, Request
 from overweave.remote.steps.context import StepContext
 
 from .copies import describe_data
@@ -31,6 +51,8 @@ from .transfers import Transfer
 SHORT_PASS_SECONDS, MAX_PASSES = 3, 6
 MIN_GAIN = 0.3
 """A pass that is not so much shorter than the one before shows that the service writes as fast as we copy."""
+FURTHER_TRIES = ((RESEND, BY_TIMES), (REMOVE, WITHOUT_BASE))
+"""What becomes of the files that differ after the stop, and the pass that follows."""
 
 
 @frozen
@@ -65,32 +87,42 @@ class MoveStep(ProjectStep):
             context, prepare_copy, self.move.key, self._find_labels(context), self.paths[self.host]
         )
 
-    def _run_pass(self, context: StepContext, method: str, size: int = 0) -> str:
-        """Let rsync update the unfinished copy, and return its complaints. ``size`` is about what it has to
-        go through, if that is known."""
+    def _run_pass(self, context: StepContext, method: str, size: int = 0, *, is_in_use: bool = True) -> None:
+        """Update the unfinished copy. ``size`` is about what the pass has to go through, if that is known."""
         move, transfer, project = self.move, self.transfer, self.project
+        large_files = self._copy_sparse_files(context, trusts_times=method != BY_CONTENTS)
+        # If one of them has changed again, rsync would read all its holes.
+        skipped = large_files if is_in_use else []
+        settings = PassSettings(
+            size=transfer.size,
+            is_small=transfer.is_small,
+            negotiates=transfer.negotiates,
+            keeps_labels=transfer.keeps_labels,
+        )
         progress = CopyProgress(context, self.host, self._data, size, has_base=method != BY_TIMES)
         with (
             project.open(
                 context, move.source, serve_changes, move.source_key, self.paths[move.source]
             ) as server,
-            project.open(
-                context,
-                self.host,
-                fetch_changes,
-                move.key,
-                method,
-                transfer.size,
-                transfer.is_small,
-                transfer.negotiates,
-            ) as client,
+            project.open(context, self.host, fetch_changes, move.key, method, settings, skipped) as client,
         ):
-            return str(_relay_requests(context, client, server, progress))
+            _relay_requests(context, client, server, progress)
+
+    def _copy_sparse_files(self, context: StepContext, *, trusts_times: bool) -> list[str]:
+        """Update the files that have holes or reserved space, and return the names of the large ones."""
+        move, project = self.move, self.project
+        with (
+            project.open(
+                context, move.source, serve_sparse_files, move.source_key, self.paths[move.source]
+            ) as server,
+            project.open(context, self.host, fetch_sparse_files, move.key, trusts_times) as client,
+        ):
+            return _relay_requests(context, client, server, CopyProgress(context, self.host, self._data))
 
 
 def _relay_requests(
-    context: StepContext, one: Request[Any], other: Request[Any], progress: CopyProgress
-) -> Any:
+    context: StepContext, one: Request[Answer], other: Request[Any], progress: CopyProgress
+) -> Answer:
     """Give each request the other's data until both have answered, and return the answer of the first."""
     errors: list[OverweaveError] = []
 
@@ -114,7 +146,7 @@ def _relay_requests(
     answers = run_parallel(((one, other), (other, one)), forward, cancel=context.cancel).values
     if errors:
         raise next((error for error in errors if isinstance(error, Interrupted)), errors[0])
-    return answers[one, other]
+    return cast("Answer", answers[one, other])
 
 
 @frozen
@@ -167,32 +199,44 @@ class CopyData(MoveStep):
         with explain_failure(f"the data is whole on {move.source}"):
             if self.transfer.carrier:
                 source = self._describe_source(context)
-                self._call(context, accept_copy, move.key, source)
+                if parts := self._call(context, accept_copy, move.key, source):
+                    self._treat_differences(context, parts, REPORT)
             else:
                 source = self._finish_copy(context)
             self.project.call(context, move.source, seal_data, move.source_key, source["seal"])
 
-    def _describe_source(self, context: StepContext) -> SourceData:
+    def _describe_source(self, context: StepContext) -> SourceDescription:
         return self.project.call(context, self.move.source, describe_source, self.move.source_key)
 
-    def _finish_copy(self, context: StepContext) -> SourceData:
+    def _finish_copy(self, context: StepContext) -> SourceDescription:
         """Copy by the files' times while the source reads all its bytes. So a change that no time shows,
-        as through mmap, fails the comparison, and the next pass goes by the contents."""
+        as through mmap, fails the comparison, and the next pass takes those files."""
         await_source = start_in_background(partial(self._describe_source, context))
-        self._copy_rest(context)
-        source = await_source()
-        methods = [] if self.transfer.without_rsync else [BY_CONTENTS, WITHOUT_LINKS]
-        context.progress(self.host, Activity("comparing the copy with its source"))
-        while not self._call(context, place_copy, self.move.key, self.transfer.name, source, not methods):
-            context.progress(self.host, Activity("copying changes that the files' times don't show"))
-            self._copy_rest(context, methods.pop(0))
-        return source
-
-    def _copy_rest(self, context: StepContext, method: str = BY_TIMES) -> None:
         if self.transfer.without_rsync:
             self._copy_archive(context)
-        elif complaints := self._run_pass(context, method):
-            context.progress(self.host, f"warning: {complaints.splitlines()[0]}")
+            # tar leaves out the space that is reserved in a sparse file.
+            self._copy_sparse_files(context, trusts_times=False)
+        else:
+            self._run_pass(context, BY_TIMES, is_in_use=False)
+        source = await_source()
+        tries = [] if self.transfer.without_rsync else list(FURTHER_TRIES)
+        context.progress(self.host, Activity("comparing the copy with its source"))
+        while parts := self._call(context, place_copy, self.move.key, self.transfer.name, source):
+            remedy, method = tries.pop(0) if tries else (GIVE_UP, "")
+            difference = self._treat_differences(context, parts, remedy)
+            context.progress(self.host, f"copying again: {to_safe_line(difference)}")
+            self._run_pass(context, method, is_in_use=False)
+        return source
+
+    def _treat_differences(self, context: StepContext, parts: Sequence[int], remedy: str) -> str:
+        """Return the first difference between the copy and its source, or fail with it if the ``remedy``
+        allows no further try."""
+        move, project, name = self.move, self.project, self.transfer.name
+        with (
+            project.open(context, move.source, send_entries, move.source_key, parts) as server,
+            project.open(context, self.host, treat_differences, move.key, name, parts, remedy) as client,
+        ):
+            return _relay_requests(context, client, server, CopyProgress(context, self.host, self._data))
 
     def _copy_archive(self, context: StepContext) -> None:
         move, project, labels = self.move, self.project, self._find_labels(context)

@@ -25,7 +25,7 @@ class Transfer(NamedTuple):
     - ``name``: its name in its folder; "." for a whole folder.
     - ``is_small``: it has few files.
     - ``without_rsync``: the hosts for whose sake all of it is copied after the stop.
-    - ``negotiates``: see `fetch_changes`.
+    - ``negotiates`` and ``keeps_labels``: see `PassSettings`.
     - ``carrier``: the project that copies it, if that is another.
     """
 
@@ -34,6 +34,7 @@ class Transfer(NamedTuple):
     is_small: bool = False
     without_rsync: Sequence[str] = ()
     negotiates: bool = True
+    keeps_labels: bool = False
     carrier: str = ""
 
 
@@ -163,6 +164,7 @@ def _plan_transfer(mover: Mover, move: Move, movers: Sequence[Mover]) -> Transfe
         is_small=found["is_small"],
         without_rsync=[host for host, version in versions.items() if not version],
         negotiates=min(versions.values()) >= FIRST_TO_NEGOTIATE,
+        keeps_labels=all(mover.surveys[host]["has_selinux"] for host in versions),
         carrier="" if carrier == mover.name else carrier,
     )
 

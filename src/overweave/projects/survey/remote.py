@@ -148,20 +148,20 @@ class Request(Generic[Answer]):
             self._stream = self._idle.pop()
         except IndexError:
             self._stream = _start_program(run, writers[host])
-        self._is_answered = False
+        self._is_answered = self._is_aborted = False
         run.record(CallRecord(host, f"{request} {project.name}", 0, "requested"))
         self._buffer, self._sending = bytearray(), threading.Lock()
         run.cancel.check()
 
     def close(self) -> None:
-        if self._is_answered:
+        if self._is_answered and not self._is_aborted:
             self._idle.append(self._stream)
         else:
             _end_program(self._stream)
 
     def abort(self) -> None:
         """End the request's program, also while another thread waits for it."""
-        self._is_answered = False
+        self._is_aborted = True
         _end_program(self._stream)
 
     def send(self, kind: str, payload: object = b"") -> bool:
