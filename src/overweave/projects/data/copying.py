@@ -125,17 +125,25 @@ def _relay_requests(
 ) -> Answer:
     """Give each request the other's data until both have answered, and return the answer of the first."""
     errors: list[OverweaveError] = []
+    unreached: set[Request[Any]] = set()
+    ended: set[Request[Any]] = set()
+
+    def deliver(receiver: Request[Any], kind: str, data: bytes = b"") -> None:
+        unreached.add(receiver)
+        if receiver.send(kind, data):
+            unreached.discard(receiver)
 
     def forward(pair: tuple[Request[Any], Request[Any]]) -> Any:
         sender, receiver = pair
         try:
             while (frame := sender.receive())[0] in (DATA, COPIED):
                 if frame[0] == DATA:
-                    receiver.send(*frame)
+                    deliver(receiver, *frame)
                 else:
                     with contextlib.suppress(ValueError):
                         progress.show(int(frame[1]))
-            receiver.send(END)
+            ended.add(sender)
+            deliver(receiver, END)
             return sender.receive_answer()
         except OverweaveError as e:
             # The other direction would wait for ever. Its error is only a consequence.
@@ -145,7 +153,11 @@ def _relay_requests(
 
     answers = run_parallel(((one, other), (other, one)), forward, cancel=context.cancel).values
     if errors:
-        raise next((error for error in errors if isinstance(error, Interrupted)), errors[0])
+        interruptions = [error for error in errors if isinstance(error, Interrupted)]
+        # A request that ends its stream in order reads all that it is sent. If it has missed some, its
+        # connection is lost, although rsync's complaint of the early end may have come first.
+        losses = [request.make_broken_error() for request in (one, other) if request in ended & unreached]
+        raise [*interruptions, *losses, *errors][0]
     return cast("Answer", answers[one, other])
 
 

@@ -233,7 +233,7 @@ class Request(Generic[Answer]):
         try:
             return json.loads(data)
         except (ValueError, RecursionError):
-            raise self._make_broken_error() from None
+            raise self.make_broken_error() from None
 
     def _read_frame(self) -> tuple[str, bytes]:
         self._fill_buffer(lambda: b"\n" in self._buffer or len(self._buffer) > 100)
@@ -241,7 +241,7 @@ class Request(Generic[Answer]):
             raise NoPython(NO_PYTHON, host=self._host)
         head = re.match(rb"([a-z]+) (\d{1,9})\n", bytes(self._buffer[:100]))
         if not head or (end := head.end() + int(head[2])) > MAX_FRAME_BYTES:
-            raise self._make_broken_error()
+            raise self.make_broken_error()
         self._fill_buffer(lambda: len(self._buffer) >= end)
         data = bytes(self._buffer[head.end() : end])
         del self._buffer[:end]
@@ -257,10 +257,10 @@ class Request(Generic[Answer]):
                 # The host's other programs have ended with the same connection.
                 while self._idle:
                     _end_program(self._idle.pop())
-                raise self._make_broken_error()
+                raise self.make_broken_error()
             self._buffer += chunk
 
-    def _make_broken_error(self) -> ConnectionProblem:
+    def make_broken_error(self) -> ConnectionProblem:
         return ConnectionProblem(
             "its answer broke off",
             host=self._host,
