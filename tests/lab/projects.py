@@ -27,8 +27,8 @@ x-server: &server
 
 
 @contextmanager
-def create_project_bed(engine, folder):
-    with create_swarm_bed(engine, folder) as bed:
+def create_project_bed(engine, folder, like=()):
+    with create_swarm_bed(engine, folder, like=like) as bed:
         variety.name_by_address(bed)
         for program, path in ((OTHER_COMPOSE, PLUGIN), (BUILDX, PLUGIN.replace("-compose", "-buildx"))):
             for host in bed.hosts if program else ():

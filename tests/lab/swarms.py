@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
@@ -20,9 +20,12 @@ LAN = f"10.94.{20 + SLOT}"
 
 
 @contextmanager
-def create_swarm_bed(engine: str, folder: Path, hosts: int = 3, subnet: str = f"{LAN}.0/24") -> Iterator[Bed]:
+def create_swarm_bed(
+    engine: str, folder: Path, hosts: int = 3, subnet: str = f"{LAN}.0/24", like: Sequence[str] = ()
+) -> Iterator[Bed]:
     """Yield new hosts that have the probe image, with an inventory that asks for a swarm."""
-    with open_bed(create_fresh_lab(f"s{SLOT}", hosts=hosts, subnet=subnet, engines=[engine]), folder) as bed:
+    lab = create_fresh_lab(f"s{SLOT}", hosts=hosts, subnet=subnet, engines=[engine], like=like)
+    with open_bed(lab, folder) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"backend": "swarm", "store": {}})
         archive = Path(bed.wanted()["images"]["archives"][bed.image]).read_bytes()
         for host in bed.hosts:

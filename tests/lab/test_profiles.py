@@ -158,6 +158,7 @@ class TestProfileProperties:
         assert says("sudo --version 2>&1").startswith("sudo-rs")
         assert says("su ops -c 'sudo -n id -u'") == "0\n"
         assert "uutils" in says("date --version")
+        assert " version 3.2." in says("rsync --version")
         assert says("docker info --format '{{.ServerVersion}}'").startswith("28.")
         # The first boot's hold on the lock may be over by now.
         says("rm /var/lib/lab-upgraded; systemctl restart unattended-upgrades")
@@ -174,6 +175,7 @@ class TestProfileProperties:
         assert "eth0:connected:eth0" in says("nmcli -t -f DEVICE,STATE,CONNECTION device").split()
         assert says("cat /sys/class/net/eth0/mtu") == "9001\n"
         assert says("for it in perl apt-get dpkg docker dockerd wg; do command -v $it || :; done") == ""
+        assert " version 3.2." in says("rsync --version")
         assert says("su ops -c 'sudo -n printenv PATH'") == "/sbin:/bin:/usr/sbin:/usr/bin\n"
         assert says(". /etc/os-release; echo $ID $ID_LIKE") == "rhel-stand-in rhel centos fedora\n"
         says("dnf -y install wireguard-tools docker-ce; systemctl start docker; wg genkey")

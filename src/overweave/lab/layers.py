@@ -27,6 +27,7 @@ mount -t proc proc root/proc
 mount -t tmpfs tmpfs root/run
 mount -t tmpfs tmpfs root/tmp
 cp fetch script root/run
+[ -z "$3" ] || cp -r "$3" root/run/archives
 chroot root sh -eu /run/fetch 3< /etc/resolv.conf 4< /etc/hosts
 unshare --net chroot root sh -eu /run/script
 """
@@ -63,12 +64,14 @@ class Layer:
     - ``files``: the files that are written first, as (mode, text) by path.
     - ``fetch``: a shell script that runs next in the image, with network access.
     - ``script``: a shell script that runs last in the image, without network access.
+    - ``archives``: a folder that both scripts find as /run/archives. Other content needs another name.
     """
 
     name: str
     fetch: str
     script: str
     files: Mapping[str, tuple[int, str]]
+    archives: str = ""
 
 
 def ensure_layers(rootfs: Path, layers: Sequence[Layer], progress: Callable[[str], None]) -> list[Path]:
@@ -114,7 +117,7 @@ def _build(layer: Layer, below: Sequence[Path], folder: Path) -> None:
         built = run(
             *("setpriv", "--pdeathsig", "KILL"),
             *("unshare", "--pid", "--fork", "--kill-child", "--mount", "--mount-proc"),
-            *("sh", "-c", BUILD, "sh", str(partial), ":".join(map(str, below))),
+            *("sh", "-c", BUILD, "sh", str(partial), ":".join(map(str, below)), layer.archives),
             timeout=BUILD_SECONDS,
         )
         if not built.ok:

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from . import image, layers
+from overweave.core.errors import LabUnavailable
+
+from . import image, layers, rsync_builds
 from .layers import Layer
-from .profiles import PROFILE_ENGINE
+from .profiles import DISK_PROFILES, PROFILE_ENGINE
 
 
 def _make_package_layer(name: str, packages: str) -> Layer:
@@ -62,7 +64,7 @@ WantedBy=multi-user.target
 """
 
 UBUNTU_PROGRAMS = _make_package_layer(
-    "ubuntu-programs", "ufw netplan.io systemd-resolved sudo-rs rust-coreutils"
+    "ubuntu-programs", "ufw netplan.io systemd-resolved sudo-rs rust-coreutils needrestart"
 )
 
 # Ubuntu, too, keeps GNU's cp, mv and rm.
@@ -85,6 +87,8 @@ done
 """,
     {
         "/etc/os-release": _make_os_release_file("Ubuntu", "ubuntu debian", "26.04"),
+        # Since 24.04, apt's hook restarts the units that use a replaced library, and does not ask.
+        "/etc/needrestart/conf.d/lab.conf": (0o644, "$nrconf{restart} = 'a';\n"),
         "/etc/systemd/resolved.conf.d/lab.conf": (
             0o644,
             "[Resolve]\nFallbackDNS=\nLLMNR=no\nMulticastDNS=no\n",
@@ -228,24 +232,35 @@ rm -f /usr/bin/apt /usr/bin/apt-* /usr/bin/dpkg* /usr/sbin/dpkg* /usr/bin/perl* 
     },
 )
 
-# Debian's tools build the layers, so those that replace them come last.
-LAYER_ORDER = (
-    ("ubuntu", UBUNTU_PROGRAMS),
-    ("rhel", RHEL_PROGRAMS),
-    ("fresh", FRESH_LAYER),
-    ("ubuntu", UBUNTU_LAYER),
-    ("rhel", RHEL_LAYER),
-)
+RSYNC_VERSIONS = {"ubuntu": ("3.2.7", "3.2.3"), "rhel": ("3.2.3", "3.2.7")}
+"""The version that each system has, and its substitute once the mirrors have dropped it."""
+
+# Of the libraries that came with it, only an older OpenSSL is missing.
+INSTALL_RSYNC = "dpkg --install $(find /run/archives -name 'rsync_*' -o -name 'libssl1*')\n"
 
 
 def ensure_profile_layers(host_profiles: frozenset[str], progress: Callable[[str], None]) -> list[Path]:
     """Return the overlayfs layers that make a lab host imitate another system, such as Ubuntu or RHEL, the
     topmost first. Builds the layers that are not cached."""
-    needed_layers = [layer for profile, layer in LAYER_ORDER if profile in host_profiles]
-    return (
-        layers.ensure_layers(
-            image.ensure_engine_image(PROFILE_ENGINE, progress).rootfs, needed_layers, progress
-        )
-        if needed_layers
-        else []
-    )
+    if not host_profiles & DISK_PROFILES:
+        return []
+    # Debian's tools build the layers, so those that replace them come last.
+    needed = [FRESH_LAYER] if "fresh" in host_profiles else []
+    for system, programs, settings in (
+        ("ubuntu", UBUNTU_PROGRAMS, UBUNTU_LAYER),
+        ("rhel", RHEL_PROGRAMS, RHEL_LAYER),
+    ):
+        if system in host_profiles:
+            needed = [programs, _make_rsync_layer(system, progress), *needed, settings]
+    return layers.ensure_layers(image.ensure_engine_image(PROFILE_ENGINE, progress).rootfs, needed, progress)
+
+
+def _make_rsync_layer(system: str, progress: Callable[[str], None]) -> Layer:
+    """Return the recipe for a layer with a system's old rsync. Raises `LabUnavailable` if Debian has none."""
+    usual, substitute = RSYNC_VERSIONS[system]
+    try:
+        build = rsync_builds.ensure_build(usual, progress)
+    except LabUnavailable as error:
+        progress(f"{error.message}; trying {substitute} for the profile {system}")
+        build = rsync_builds.ensure_build(substitute, progress)
+    return Layer(f"{system}-rsync", "", INSTALL_RSYNC, {}, str(build.archives))
