@@ -194,6 +194,11 @@ def test_inspect_scripts_do_not_call_stopped_engine(stub, tmp_path, name, argume
 
 
 @pytest.mark.parametrize(("name", "arguments"), SCRIPTS)
+def test_inspect_scripts_do_not_take_silent_systemd_for_stopped_engine(stub, name, arguments):
+    assert stub(name, *arguments, systemctl="exit 1", docker="exit 0").returncode == 1
+
+
+@pytest.mark.parametrize(("name", "arguments"), SCRIPTS)
 def test_inspect_scripts_time_out_on_hung_engine(stub, name, arguments):
     slow = [*arguments[:-1], "0.1"]
     assert stub(name, *slow, systemctl="exit 0", docker="exec sleep 60").returncode == 124

@@ -18,6 +18,7 @@ from overweave.overlay.check.run import run_check
 from overweave.projects.change.answers import find_host_name
 from overweave.projects.check.placements import check_placements
 from overweave.projects.survey.facts import survey_drains
+from overweave.remote.ask_systemd import ASK_SYSTEMD
 
 from .executor import FleetContext
 from .options import CHANGING, CHECKING_NETWORK, HOSTS
@@ -31,20 +32,29 @@ PATCH_UNIT, PATCH_FOLDER, PATCH_LOG = (
     "/run/overweave-patch",
     "/var/log/overweave-patch.log",
 )
-_START_PATCH = """\
-unit=$1 folder=$2 log=$3
-! systemctl is-active --quiet "$unit" || { echo "an earlier command is still at work: see $log"; exit 1; }
+_START_PATCH = f"""\
+{ASK_SYSTEMD}unit=$1 folder=$2 log=$3
+! ask_systemd --quiet is-active "$unit" || {{ echo "an earlier command is still at work: see $log"; exit 1; }}
 umask 077
 rm -rf "$folder" "$log" && mkdir "$folder" && cat > "$folder/command" && : > "$log" || exit
 printf 'sh %s/command > %s 2>&1; echo $? > %s/status\\n' "$folder" "$log" "$folder" > "$folder/run"
-systemd-run --quiet --collect --unit="$unit" --property=KillMode=process \\
-  --setenv=DEBIAN_FRONTEND=noninteractive --setenv=HOME=/root sh "$folder/run"
+systemd-run --quiet --collect --unit="$unit" --property=KillMode=process --property=RefuseManualStop=yes \\
+  --setenv=DEBIAN_FRONTEND=noninteractive --setenv=NEEDRESTART_SUSPEND=1 --setenv=HOME=/root sh "$folder/run"
 """
-"""Runs the command as a unit, because a package manager must not end with our connection."""
+"""Runs the command as a unit, because a package manager must not end with our connection. needrestart would
+restart that unit, and so run the command twice. The variable keeps it out, as the reboot does its work. The
+unit also refuses a restart, since sudo drops the variable."""
 _READ_PATCH = """\
-if systemctl is-active --quiet "$1"; then echo; else cat "$2/status" 2> /dev/null || echo "no exit code"; fi
+state=$(systemctl show -p ActiveState --value "$1" 2> /dev/null)
+if [ -s "$2/status" ]; then
+  cat "$2/status"
+else
+  case $state in inactive | failed) echo "no exit code" ;; *) echo ;; esac
+fi
 tail -n "$4" "$3" | tail -c 8000
 """
+"""Prints the exit code, or an empty line while there may still come one, and then the end of the log. No
+state is no end: the command may have made systemd execute itself anew."""
 
 
 def list_hosts(c: FleetContext, words: str, inventory: str | None = None) -> list[str]:

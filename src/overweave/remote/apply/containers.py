@@ -92,7 +92,7 @@ def _wait_for_boot_unit(host: str, context: StepContext) -> None:
         state = parse_properties(writer.ask(state_query)[0].stdout)
         # While the engine restarts, the unit is inactive, but its next start is queued as a job.
         is_queued = state.get("Job", "") not in ("", "0")
-        return state.get("ActiveState", "inactive") in ("inactive", "failed") and not is_queued
+        return state.get("ActiveState") in ("inactive", "failed") and not is_queued
 
     context.progress(
         host, Activity(f"containers have stale endpoints: waiting for {boot_unit.UNIT} to remove them")

@@ -82,7 +82,7 @@ find_firewalld() {
   command -v firewall-cmd > /dev/null || return
   # A rollback at boot may come while it starts.
   ! systemctl list-jobs --no-legend firewalld.service | grep -qw start || systemctl start firewalld.service
-  firewalld_runs=$(systemctl --quiet is-active firewalld.service && echo yes || :)
+  if ask_systemd --quiet is-active firewalld.service; then firewalld_runs=yes; else firewalld_runs=; fi
 }
 note_defaults() { # ZONE: firewalld copies a zone to /etc at its first change
   [ -e "/etc/firewalld/zones/$1.xml" ] || save "$folder/$1.zone" "$(permanent --zone="$1" --list-all)"

@@ -8,6 +8,7 @@ from ipaddress import ip_network
 
 from overweave.core.grouping import group_by_key
 from overweave.core.render import read_bundled_script, render_template
+from overweave.remote.ask_systemd import ASK_SYSTEMD
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.installed.openings import (
     FIREWALLD,
@@ -102,8 +103,9 @@ def _render_rules_script(openings: Openings) -> str:
 
 
 def _read_shell_functions() -> str:
-    """Return the shell functions that change a firewall, and the one that installs its unit."""
-    return read_bundled_script("remote/firewall/firewall.sh") + read_bundled_script("remote/install-unit.sh")
+    """Return the shell functions that change a firewall, and those that they call."""
+    functions = read_bundled_script("remote/firewall/firewall.sh")
+    return functions + read_bundled_script("remote/install-unit.sh") + ASK_SYSTEMD
 
 
 def _format_shell_call(*words: str) -> str:

@@ -9,6 +9,7 @@ from dataclasses import field
 from overweave.core.command import change_script
 from overweave.core.frozen import frozen
 from overweave.core.render import read_bundled_script
+from overweave.remote.ask_systemd import ASK_SYSTEMD
 from overweave.remote.facts.installed.tunnel import CLOSED_PORTS_FILE, CONFIG, FOLDER, GUARD, GUARD_UNIT, UNIT
 from overweave.remote.facts.installed.tunnel_files import parse_interface_config
 from overweave.remote.undo import UndoRecord, render_rewrite_files
@@ -31,7 +32,7 @@ shift 2
 [ $# -gt 0 ] || { rm -f "$file"; exec sh "$guard" down; }
 echo "$@" > "$file.new" && mv "$file.new" "$file" && exec sh "$guard" up
 """
-RELOAD_TUNNEL = f"! systemctl --quiet is-active {UNIT} || systemctl reload {UNIT}\n"
+RELOAD_TUNNEL = f"{ASK_SYSTEMD}! ask_systemd --quiet is-active {UNIT} || systemctl reload {UNIT}\n"
 
 
 @frozen

@@ -13,6 +13,7 @@ from overweave.core.frozen import frozen
 from overweave.core.model import SERVICE
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Writer
+from overweave.remote.ask_systemd import ASK_SYSTEMD
 from overweave.remote.facts.base.parsing import parse_uint
 from overweave.remote.steps.base import HostStep, Removal, make_start_error
 from overweave.remote.steps.context import StepContext
@@ -29,7 +30,7 @@ CRASH_LOOP_RESTARTS = 3
 _DOCKER = 'docker() { command docker -H unix:///var/run/docker.sock "$@"; }\n'
 _MOUNTPOINT = """folder=$(docker volume inspect -f '{{.Mountpoint}}' "$2")"""
 RELOAD_STORE_SCRIPT = f"""\
-if systemctl --quiet is-active {UNIT}; then
+{ASK_SYSTEMD}if ask_systemd --quiet is-active {UNIT}; then
   systemctl kill --kill-who=main --signal HUP {UNIT}
 else
   timeout 20 docker -H unix:///var/run/docker.sock kill --signal HUP {CONTAINER} > /dev/null 2>&1

@@ -21,6 +21,7 @@ from overweave.core.command import Change, change_script
 from overweave.core.frozen import frozen
 from overweave.core.render import render_template
 from overweave.core.wording import format_count
+from overweave.remote.ask_systemd import ASK_SYSTEMD
 from overweave.remote.steps.files import FileStep, write_file
 from overweave.remote.steps.units import INSTALL_UNIT
 from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_files
@@ -38,9 +39,9 @@ _REQUIRE_BR_NETFILTER = """\
   { echo "a policy needs the kernel module br_netfilter"; exit 1; }
 """
 _RELOAD_AGENT_SCRIPT = f"""\
-systemctl --quiet is-active {UNIT} || exit 0
+{ASK_SYSTEMD}ask_systemd --quiet is-active {UNIT} || exit 0
 # The agent loads the rules when the engine has listed its containers. Until then, the gate keeps them closed.
-systemctl --quiet is-active docker.service || exec systemctl kill --kill-who=main --signal HUP {UNIT}
+ask_systemd --quiet is-active docker.service || exec systemctl kill --kill-who=main --signal HUP {UNIT}
 systemctl kill --kill-who=main --signal HUP {UNIT} || exit
 digest=$(cat {POLICY} 2> /dev/null | sha256sum)
 for _ in $(seq 600); do

@@ -10,6 +10,7 @@ from overweave.core.command import Secret, change_script
 from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Engine, Json
+from overweave.remote.ask_systemd import ASK_SYSTEMD
 from overweave.remote.facts.installed import boot_unit
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.nodes import Cluster, SwarmFacts
@@ -20,8 +21,9 @@ from overweave.remote.steps.swarm import SWARM_WAIT_SECONDS
 
 from .nodes import try_gather_nodes, try_versioned_update
 
-RERUN_BOOT_UNIT_SCRIPT = """\
-if systemctl --quiet is-enabled "$1" 2> /dev/null; then systemctl --no-block restart "$1"; fi
+RERUN_BOOT_UNIT_SCRIPT = f"""\
+{ASK_SYSTEMD}state=$(ask_systemd show -p UnitFileState --value "$1") || exit
+[ "$state" != enabled ] || systemctl --no-block restart "$1"
 """
 CA_ROTATION_SECONDS = 120.0
 """Managers renew the certificates of 30 nodes at a time, and check every 3 s (swarmkit)."""

@@ -23,7 +23,12 @@ FORMER_DROP_IN = f"{DROP_IN_FOLDER}/90-overweave.conf"
 """The drop-in that earlier versions wrote. It stays until it has to change."""
 
 _STATE_PROPERTIES = "LoadState,ActiveState,MainPID,ExecMainStartTimestampMonotonic"
-_SHOW_UNIT_SCRIPT = f': "${{overweave_unit=$(systemctl show {UNIT} -p {_STATE_PROPERTIES} 2> /dev/null)}}"'
+_SHOW_UNIT_SCRIPT = (
+    ': "${overweave_unit=$(for _ in 1 2 3 4 5; do '
+    f"systemctl show {UNIT} -p {_STATE_PROPERTIES} 2> /dev/null && break; "
+    '[ -d /run/systemd/system ] || break; sleep 1; done)}"'
+)
+"""It waits for a systemd that is executing itself anew. A batch runs it first, and so waits, too."""
 _EXTRACT_PID_SCRIPT = "pid=${overweave_unit#*MainPID=}; pid=${pid%%[!0-9]*}"
 
 

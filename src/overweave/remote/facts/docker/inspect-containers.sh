@@ -3,7 +3,7 @@
 # that each has as /etc/resolv.conf. Exit code 3: the engine does not run. A client that called its socket
 # would start it.
 mark=$1 seconds=$2
-systemctl --quiet is-active docker.service || exit 3
+systemctl --quiet is-active docker.service || exit $(($? == 1 ? 1 : 3)) # 1 is no answer.
 docker='docker -H unix:///var/run/docker.sock'
 tab=$(printf '\t')
 fields='"Id":{{json .Id}},"Name":{{json .Name}},"ResolvConfPath":{{json .ResolvConfPath}}'
