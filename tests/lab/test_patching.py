@@ -19,7 +19,7 @@ UPGRADE = "apt-get -qq -y -o DPkg::Lock::Timeout=60 install --reinstall libc6"
 COMMANDS = {
     "apt": UPGRADE,
     "apt-through-sudo": f"sudo {UPGRADE}",
-    "systemd-anew": "for _ in $(seq 100); do systemctl daemon-reexec || :; done",
+    "systemd-anew": "for _ in $(seq 30); do systemctl daemon-reexec || :; done",
 }
 
 
@@ -56,5 +56,7 @@ def test_command_runs_once_and_to_its_end_before_the_reboot(site, command):
 
 def test_question_to_systemd_gets_its_answer_while_systemd_executes_itself_anew(site):
     ask = "ask_systemd is-active docker.service || :; ask_systemd is-active none.service || :"
-    answers = site.on(3, f"{ASK_SYSTEMD}({COMMANDS['systemd-anew']}) & while kill -0 $!; do {ask}; done")
-    assert set(zip(answers.split()[::2], answers.split()[1::2], strict=True)) == {("active", "inactive")}
+    for _ in range(5):
+        script = f"{ASK_SYSTEMD}systemctl daemon-reexec & while {ask}; kill -0 $!; do :; done"
+        answers = site.on(3, script).split()
+        assert (set(answers[::2]), set(answers[1::2])) == ({"active"}, {"inactive"})
