@@ -79,6 +79,7 @@ services:
 volumes: {data: }
 """
 )
+BLOG_DATA = "/var/lib/docker/volumes/blog_data/_data"
 
 
 def list_errors(ran):
@@ -199,8 +200,24 @@ def test_project_starts_in_order_and_updates_only_what_changed(hosts_and_backend
     wait_for(lambda: all(map(is_monitor_healthy, bed.hosts)), 90, "healthy monitors")
 
 
-def test_running_project_is_adopted_and_moves_with_its_data(hosts_and_backend):
-    bed, backend = hosts_and_backend
+@pytest.fixture
+def moving_hosts(request, tmp_path):
+    engine, like = request.param
+    with create_project_bed(engine, tmp_path, like) as bed:
+        yield bed
+
+
+@pytest.mark.parametrize(
+    ("moving_hosts", "backend"),
+    [
+        pytest.param((CURRENT, ("debian", "ubuntu", "rhel")), "swarm", id="ubuntu-rhel-swarm"),
+        pytest.param(("26", ()), "swarm", id="26-swarm"),
+        pytest.param((CURRENT, ()), "routed", id="28-routed", marks=pytest.mark.long),
+    ],
+    indirect=["moving_hosts"],
+)
+def test_running_project_is_adopted_and_moves_with_its_data(moving_hosts, backend):
+    bed = moving_hosts
     blog, files = (
         Project(bed, "blog"),
         {"compose.yaml": BLOG, ".env": "A=1\n", "one.db": "", "www/index.html": "hi"},
@@ -215,7 +232,10 @@ def test_running_project_is_adopted_and_moves_with_its_data(hosts_and_backend):
     blog.on(
         2, f"cd /root/blog; docker compose up -d; {write} first; docker exec blog-web-1 touch /www/upload"
     )
-    blog.up(backend).ok()
+    # Before 3.3.0, rsync can leave old bytes where a file's end has turned to zeros, as that of a .gz does.
+    pack = f"seq {{}} | gzip > {BLOG_DATA}/numbers.gz; printf '{{}}' > {BLOG_DATA}/map"
+    blog.on(2, pack.format(50_000, "AAAA"))
+    blog.up(f"--backend={backend}", "--open-firewall").ok()
     assert blog.list_containers().keys() == {"db@2", "metrics@2", "web@2"}
     assert (
         blog.on(2, f"{read}; docker exec blog-web-1 ls /www; cat /root/blog/.env")
@@ -239,10 +259,12 @@ def test_running_project_is_adopted_and_moves_with_its_data(hosts_and_backend):
     assert blog.list_containers().keys() == {"db@3", "metrics@3", "web@2"}
     assert blog.on(3, f"{read}; {write} second") == "first\n" * 4 + "A=1\nsecond\n"
     assert blog.on(3, "docker exec blog-metrics-1 cat /anonymous/row") == "second\n"
-    assert blog.on(2, "cat /var/lib/docker/volumes/blog_data/_data/row") == "first\n"
+    assert blog.on(2, f"cat {BLOG_DATA}/row") == "first\n"
 
-    blog.up("--move-data", *blog.place(db=2, metrics=2)).ok()
+    blog.on(3, pack.format(40_000, r"AAA\0"))
+    assert "copying again" not in blog.up("--move-data", *blog.place(db=2, metrics=2)).ok().err
     assert blog.on(2, f"{read}; cat /root/blog/files.before-*/row") == "second\n" * 4 + "A=1\nfirst\n"
+    assert blog.on(2, f"zcat {BLOG_DATA}/numbers.gz | wc -l; cat {BLOG_DATA}/map") == "40000\nAAA\0"
 
 
 @pytest.fixture

@@ -55,7 +55,7 @@ CLAIMS = {
     "returns to the one before": STOCK_NGINX,
     "[A stock nginx keeps working]": STOCK_NGINX,
     "destroys nothing that it did not write": (
-        "up running_project_is_adopted_and_moves_with_its_data[26-swarm]"
+        "up running_project_is_adopted_and_moves_with_its_data[ubuntu-rhel-swarm]"
     ),
     "starts no service without": EMERGENCIES,
     "shows where the data is": EMERGENCIES,
@@ -107,7 +107,7 @@ PROMISES = {
     ),
     "`up` loses no data": (
         "up project_starts_in_order_and_updates_only_what_changed[26-swarm]",
-        "up running_project_is_adopted_and_moves_with_its_data[26-swarm]",
+        "up running_project_is_adopted_and_moves_with_its_data[ubuntu-rhel-swarm]",
     ),
     "a rollback, a drain and a fail-over leave one database, with its rows": (EMERGENCIES,),
     "a removed network stays removed": (
