@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -29,11 +30,11 @@ INSTALL = (
 )
 
 
-def bundle_engine_programs(folder: Path) -> Path:
+def bundle_engine_programs(folder: Path, programs: Sequence[str] = PROGRAMS) -> Path:
     """Copy the programs of Docker 28 and their libraries into ``folder``: Debian 11 has no packages of
     them."""
     root = image.ensure_engine_image("28", str).rootfs
-    for program in PROGRAMS:
+    for program in programs:
         copy = folder / "usr" / program
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(root / "usr" / program, copy)
