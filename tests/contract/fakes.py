@@ -68,7 +68,9 @@ case "$1 $2" in
     [ ! -e "$ROOT/wont-start" ] || { echo "Job for docker.service failed." >&2; exit 1; } ;;
 "--quiet is-enabled") [ -e "$ROOT/enabled" ]; exit ;;
 "--no-block restart") ;;
-"show -p") cat "$ROOT/shown" 2>/dev/null || printf 'MainPID=7\nNRestarts=0\nActiveState=active\n'; exit ;;
+"show -p")
+    if [ "$3" = UnitFileState ]; then [ ! -e "$ROOT/enabled" ] || echo enabled; exit; fi
+    cat "$ROOT/shown" 2>/dev/null || printf 'MainPID=7\nNRestarts=0\nActiveState=active\n'; exit ;;
 *) echo "Unknown operation $*." >&2; exit 1 ;;
 esac
 echo "$*" >> "$ROOT/systemctl.log"

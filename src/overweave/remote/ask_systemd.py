@@ -4,7 +4,8 @@ from __future__ import annotations
 
 ASK_SYSTEMD = """\
 ask_systemd() { # WORDS of `systemctl is-active` or `systemctl show`, which exit with 1 only without an answer
-  for _ in $(seq 30); do
+  systemd_tries=0
+  while [ $((systemd_tries += 1)) -le 30 ]; do
     systemctl "$@" 2> /dev/null && return || systemd_status=$?
     [ "$systemd_status" = 1 ] && [ -d /run/systemd/system ] || return "$systemd_status"
     sleep 1
