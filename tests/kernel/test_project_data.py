@@ -126,12 +126,12 @@ def test_disk_that_fills_during_the_copy_is_left_as_it_was(shop, has_rsync):
 
 
 def test_data_moves_between_disks_and_is_missed_when_its_disk_is_not_mounted(shop):
-    for host in (shop.b, shop.c):
-        host.do("mkdir /mnt/pg; mount -t tmpfs none /mnt/pg; mkdir /mnt/pg/lost+found")
+    disk, _ = (host.add_disk("/mnt/pg") for host in (shop.b, shop.c))
     shop.c.do("chown 70 /mnt/pg; chmod 700 /mnt/pg")
     shop.start("/mnt/pg:/data").up("--place=db=b --move-data=db")
     shop.b.do('[ "$(stat -c %u:%a /mnt/pg) $(ls -A /mnt/pg | xargs)" = "70:700 lost+found row" ]')
-    shop.b.do("umount /mnt/pg; touch /mnt/pg/initialized-after-a-reboot")
+    disk.unmount()
+    shop.b.do("touch /mnt/pg/initialized-after-a-reboot")
     assert "is on a disk that is not mounted at /mnt/pg" in shop.refuse()
 
 

@@ -26,10 +26,16 @@ KEEPER = """\
 for folder in /srv /mnt /run /var/lib; do mount -t tmpfs none "$folder"; done
 mkdir -p /run/etc/systemd/system/multi-user.target.wants /run/etc.work
 mount -t overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/etc.work none /etc
+: > /etc/fstab
 echo
 exec cat
 """
 """The undo records of a move are in /var/lib and /etc."""
+WIPE = """\
+tac /proc/self/mounts | cut -d ' ' -f 2 | grep -E '^/(srv|mnt|run/disks)/' | xargs -r -n 1 umount -q || :
+find /srv /mnt /var/lib -mindepth 1 -delete
+: > /etc/fstab
+"""
 DOCKER = """\
 #!/bin/bash
 exec 3<>/dev/tcp/127.0.0.1/PORT
@@ -143,11 +149,30 @@ def _fail_like_a_channel():
         raise OSError(e) from e
 
 
+class Disk:
+    """A small file system of a host, which keeps its files while it is not mounted at its ``path``."""
+
+    def __init__(self, host, path, megabytes):
+        self.host, self.path, self.is_mounted = host, path, False
+        self.store = f"/run/disks/{len(host.disks)}"
+        """A path at which its files can always be read."""
+        host.do(f"mkdir -p {self.store}; mount -t tmpfs -o size={megabytes}m,mode=755 none {self.store}")
+        host.do(f"mkdir -m 700 {self.store}/lost+found")
+
+    def mount(self):
+        self.host.do(f"mkdir -p {self.path}; mount --bind {self.store} {self.path}")
+        self.is_mounted = True
+
+    def unmount(self):
+        self.host.do(f"umount {self.path}")
+        self.is_mounted = False
+
+
 class Host:
     """``faults`` has the commands that its engine does not implement. They fail the test at `close`."""
 
     def __init__(self, name):
-        self.faults = []
+        self.faults, self.disks = [], []
         self.name, self.on_send, self.kills_programs = name, lambda data: data, False
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self._keeper = subprocess.Popen(
@@ -186,6 +211,12 @@ class Host:
             assert process.wait() == 0, script
         return None
 
+    def add_disk(self, path, megabytes=16):
+        """Mount a new disk, and return it."""
+        self.disks.append(disk := Disk(self, path, megabytes))
+        disk.mount()
+        return disk
+
     def remove_rsync(self):
         (self.root / "run/bin/rsync").symlink_to("/bin/false")
 
@@ -212,7 +243,8 @@ class Host:
     def wipe(self):
         """Reinstall the host."""
         self.engine.stop_all()
-        self.do("umount /mnt/pg /srv/docker 2> /dev/null || :; find /srv /mnt /var/lib -mindepth 1 -delete")
+        self.do(WIPE)
+        self.disks.clear()
         (self.root / "run/bin/rsync").unlink(missing_ok=True)
         on_start, self.engine = self.engine.on_start, Engine(self.name, self.root)
         self.engine.on_start = on_start
