@@ -9,8 +9,9 @@ hosts with commas, or `all`. A service with data moves only with `--move-data`, 
 moves. One that publishes a port stays on its host and is down for the reboot, because its clients know only
 that address; `--move-published` moves it, too. `--dry-run` shows the plan of each drain.
 
-Where it stops: if the first check fails, if `drain` refuses, if the command fails, if a host is not back
-after 15 minutes, or if the fleet is not healthy 3 minutes later. The later hosts are not touched.
+Where it stops: if the first check fails, if `drain` refuses, if the data could not come back (that is checked
+before the drain and before the reboot), if the command fails, if a host is not back after 15 minutes, or if
+the fleet is not healthy 3 minutes later. The later hosts are not touched.
 
 How to undo: `overweave drain HOST --undo`.
 """
@@ -59,20 +60,41 @@ def maintain_host(
         if names[1:]:
             runbook.require_undrained(c, names, inventory)
 
-    def drain(name: str, *, dry_run: bool = False) -> None:
+    def choose_target(name: str) -> str:
         # The host that takes the others' services has its turn, too.
         is_own = to and names[1:] and runbook.list_hosts(c, to, inventory) == [name]
+        return "" if is_own else to
+
+    def require_way_back(name: str, *, has_drained: bool = False) -> None:
+        if move_data:
+            runbook.require_way_back(
+                c,
+                name,
+                inventory,
+                move_data=move_data,
+                to=choose_target(name),
+                stay=stay or (),
+                stay_published=not move_published,
+                has_drained=has_drained,
+            )
+
+    def drain(name: str, *, dry_run: bool = False) -> None:
+        require_way_back(name)
         runbook.drain(
             c,
             name,
             inventory=inventory,
-            to="" if is_own else to,
+            to=choose_target(name),
             move_data=move_data,
             stay=stay,
             stay_published=not move_published,
             yes=yes,
             dry_run=dry_run,
         )
+
+    def reboot(name: str) -> None:
+        require_way_back(name, has_drained=True)
+        runbook.reboot_host(c, name, inventory, yes=yes)
 
     def undo(name: str) -> None:
         runbook.await_health(c, inventory)
@@ -85,8 +107,7 @@ def maintain_host(
         if run:
             patch = partial(runbook.patch_host, c, name, run, inventory, yes=yes)
             yield runbook.Step(f"patch{suffix}", f"run the command on {name}", patch)
-        reboot = partial(runbook.reboot_host, c, name, inventory, yes=yes)
-        yield runbook.Step(f"reboot{suffix}", f"reboot {name}", reboot)
+        yield runbook.Step(f"reboot{suffix}", f"reboot {name}", partial(reboot, name))
         yield runbook.Step(f"return{suffix}", "bring the services back, and check them", partial(undo, name))
 
     steps = [step for name in names for step in list_steps(name)]

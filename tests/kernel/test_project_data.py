@@ -105,7 +105,7 @@ def test_full_disk_is_found_before_the_stop_also_after_an_interrupted_move(shop)
     shop.start().interrupt("--place=db=b --move-data", "remove db")
     shop.up("--place=db=c")
     shop.write(shop.c, "large", "x" * (2 << 20))
-    with pytest.raises(OverweaveError, match="the data needs 2 MB"):
+    with pytest.raises(OverweaveError, match=r"the data needs 2\.0 MB"):
         shop.up("--place=db=b --move-data")
     assert shop.list_databases() == {"c": ["large", "row"]}
 

@@ -95,7 +95,8 @@ def check_start_without_the_disk(notes):
     assert notes.on(1, "docker compose exec -T db cat /www/row") == "row\n"
     notes.fab("stop", "db").ok()
     notes.on(1, "umount /mnt/pg")
-    type_remedy(notes, notes.fab("start", "db"), "up")
+    for task in ("data", "up"):
+        type_remedy(notes, notes.fab("start", "db"), task)
     assert notes.on(1, "docker compose exec -T db ls /www; cat /mnt/disk/row") == "row\n"
 
 

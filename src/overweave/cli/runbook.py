@@ -69,6 +69,7 @@ if TYPE_CHECKING:
     from .execution.projects import PROJECT_HELP, Selection
     from .execution.runner import find_backend
     from .execution.session import Progress, confirm, session
+    from .execution.way_back import require_way_back
 
 
 FROM_STEP = {"from-step": HELP["from-step"]}
@@ -83,6 +84,7 @@ _HELPERS = {
     "execution.projects": ("PROJECT_HELP", "Selection"),
     "execution.runner": ("find_backend",),
     "execution.session": ("Progress", "confirm", "session"),
+    "execution.way_back": ("require_way_back",),
     "status": ("wait_for_engines",),
     "store_secrets": ("rotate_agent_keys",),
     "store_servers": ("recover_quorum",),

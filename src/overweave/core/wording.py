@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 
 
@@ -18,6 +19,11 @@ def format_size(size: int | None) -> str:
         if size >= factor:
             return f"{size / factor:.1f} {unit}"
     return f"{size >> 10} kB"
+
+
+def format_time(seconds: float) -> str:
+    """Return a time since the epoch, to the minute."""
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(seconds))
 
 
 def join_first_items(items: Sequence[str], limit: int, separator: str = ", ") -> str:

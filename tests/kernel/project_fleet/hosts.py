@@ -32,7 +32,9 @@ exec cat
 """
 """The undo records of a move are in /var/lib and /etc."""
 WIPE = """\
-tac /proc/self/mounts | cut -d ' ' -f 2 | grep -E '^/(srv|mnt|run/disks)/' | xargs -r -n 1 umount -q || :
+cut -d " " -f 2 /proc/self/mounts > /run/points
+find /srv /mnt /run/disks -mindepth 1 -maxdepth 3 -depth -type d 2> /dev/null | grep -Fxf /run/points |
+    xargs -r umount
 find /srv /mnt /var/lib -mindepth 1 -delete
 : > /etc/fstab
 """
@@ -254,7 +256,9 @@ class Host:
         texts = {}
         for top in tops or FOLDERS:
             for folder, _, names in os.walk(f"{self.root}{top}"):
-                for name in names if "/.state" not in folder else ():
+                for name in (
+                    n for n in names if "/.state" not in folder and not os.path.islink(f"{folder}/{n}")
+                ):
                     texts[f"{folder}/{name}".removeprefix(str(self.root))] = Path(folder, name).read_text()
         return texts
 

@@ -6,11 +6,18 @@ import os
 import shutil
 from typing import TYPE_CHECKING
 
-from overweave.agent.project.data import NOT_DATA, TAR, create_place, locate_unfinished, split_path
+from overweave.agent.project.data import (
+    NOT_DATA,
+    create_place,
+    create_unfinished,
+    locate_unfinished,
+    split_path,
+)
 from overweave.agent.project.places import locate_data
 from overweave.agent.project.project import HostProject, receive_input, send_output
 
 from .checksums import list_attributes
+from .mount_points import TAR
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -26,14 +33,12 @@ def send_archive(project: HostProject, key: str) -> None:
 def receive_archive(project: HostProject, key: str, labels: Mapping[str, str]) -> None:
     """Unpack what `send_archive` streams, as an unfinished copy. A new volume gets these ``labels``."""
     path = create_place(project, key, labels).path
-    shutil.rmtree(unfinished := locate_unfinished(path), ignore_errors=True)
-    os.makedirs(unfinished, 0o700)
-    os.mkdir(copy := f"{unfinished}/copy")
+    copy = create_unfinished(path, anew=True)
     # The files would inherit an ACL from the folders above.
     for name in list_attributes(copy):
         os.removexattr(copy, name)
     try:
         receive_input(f"{path} can't be written", *TAR, "-C", copy, "-xpf-")
     except BaseException:
-        shutil.rmtree(unfinished, ignore_errors=True)
+        shutil.rmtree(locate_unfinished(path), ignore_errors=True)
         raise

@@ -24,6 +24,12 @@ NO_DATA_FOLDERS = ("/proc", "/sys", "/var/tmp")  # noqa: S108
 """The monitor has a /var/tmp of its own."""
 
 
+def count_inodes(info: os.statvfs_result) -> tuple[int, int]:
+    """Return the number of a disk's inodes, and that of the free ones; zeros if it has no limit. CephFS
+    reports -1 then, which some versions of Python take for unsigned."""
+    return (info.f_files, info.f_favail) if 0 <= info.f_favail <= info.f_files else (0, 0)
+
+
 class StorageExamination:
     """One look at a host's data. It collects the ``ailments``, and the ``disks`` by their device.
 
@@ -51,9 +57,7 @@ class StorageExamination:
             return
         free = info.f_bavail * info.f_frsize
         size = (info.f_blocks - info.f_bfree) * info.f_frsize + free
-        self.disks[mount.device] = Disk(
-            path, content, size, free, info.f_files, info.f_favail, mount.is_read_only
-        )
+        self.disks[mount.device] = Disk(path, content, size, free, *count_inodes(info), mount.is_read_only)
 
     def examine_project(self, project: HostProject, places: dict[str, Place]) -> None:
         """Examine the data of the servers that are placed here. ``places`` is a cache of where it lies."""

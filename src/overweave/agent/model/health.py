@@ -21,6 +21,7 @@ MEGABYTE = 1_000_000
 FULL_SHARE, FULL_BYTES, FULL_INODES = 0.05, 32 * MEGABYTE, 100
 """A disk is full if less than both the share and the amount are free. PostgreSQL gives up at 16 MB."""
 LOW_SHARE, LOW_BYTES = 0.1, 20_000 * MEGABYTE
+COVERED_DATA = "is hidden by a disk that has since been mounted at"
 HIDDEN_DATA = "is not the folder that its container has mounted"
 
 

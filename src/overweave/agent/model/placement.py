@@ -26,11 +26,18 @@ OWN, PARTIAL, ARRIVED, LEFT = "own", "partial", "arrived", "left"
 """A host's marks on its copy of some data: a service has started on it; a release before `DataPlace` had
 begun to copy it; it was copied and verified; it is outdated. A mark says what `up` did, and not what lies
 there now."""
-UNTOUCHED, TOUCHED = "untouched", "touched"
-"""Whether a copy is still as it was when `up` sealed it."""
+UNTOUCHED, TOUCHED, UNCHECKED = "untouched", "touched", "unchecked"
+"""Whether a copy is still as it was when `up` sealed it, or that nobody has looked."""
 
 
-class DataPlace(TypedDict):
+class DataGeneration(TypedDict, total=False):
+    """How often services have gone on without the valid copy of some data, if ever. What was copied in an
+    earlier ``generation`` may have something that the valid copy lacks."""
+
+    generation: int
+
+
+class DataPlace(DataGeneration):
     """What the fleet remembers of a volume or folder.
 
     - ``mounts``: the service and the target of each writable mount; ``image`` is the first service's.
@@ -56,6 +63,8 @@ class CopyDetails(TypedDict, total=False):
     - ``seal``: its fingerprint when it was copied or left, and the checksum of the copy, if there was one.
     - ``lineage``: the parts of the seal of each move that has led to it, or has copied it.
     - ``is_awaited``: a move has begun to copy to this host.
+    - ``current_until``: the time up to which a sealed copy has all that its service has written.
+    - ``has_lost_disk``: the user has given up the disk that it was on.
     """
 
     mount_point: str
@@ -66,6 +75,8 @@ class CopyDetails(TypedDict, total=False):
     seal: list[str]
     lineage: list[str]
     is_awaited: bool
+    current_until: float
+    has_lost_disk: bool
 
 
 class Deployment(TypedDict):

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
-import re
 from typing import Any, NamedTuple
 
+from overweave.agent.data.mount_points import complete_renames, is_mount_point, is_real_folder
+from overweave.agent.data.room import read_generation
 from overweave.agent.model.data_keys import (
     parse_key,
 )
 from overweave.agent.model.placement import LEFT, OWN, is_anonymous, is_host_path, is_within
 
-from .data import NOT_DATA, locate_unfinished, measure_size
+from .data import list_place_asides, measure_size
 from .frames import Failure
+from .origins import ASIDE, NOT_DATA
 from .places import (
     MountIndex,
     Place,
@@ -22,11 +25,11 @@ from .places import (
     is_shared,
     list_data_keys,
     locate_data,
+    locate_unfinished,
 )
 from .project import HostProject, run_program
 from .state import get_label, get_name, read_records
 
-ASIDE_SUFFIX = r"\.before-\d{8}-\d{6}-\d+"
 UNREADABLE = "unreadable"
 """In place of a mark: the project's record can't be read, so any place may be its own."""
 
@@ -56,14 +59,6 @@ def _overlaps(place: Place, other: Place) -> bool:
     return is_within(other.path, place.path) or (not place.volume and is_within(place.path, other.path))
 
 
-def _list_asides(path: str) -> list[str]:
-    folder, name = os.path.split(path)
-    names = os.listdir(folder) if os.path.isdir(folder) else ()
-    return sorted(
-        f"{folder}/{other}" for other in names if re.fullmatch(re.escape(name) + ASIDE_SUFFIX, other)
-    )
-
-
 def inspect_copies(project: HostProject) -> dict[str, Any]:
     """Return the fields of the tool's `DataState` by key. Unlike `list_copies`, this measures nothing."""
     marks, index = project.record["data"], index_mounts(project)
@@ -82,8 +77,8 @@ def list_copies(project: HostProject) -> dict[str, Any]:
     for key in sorted(keys):
         place = locate_data(project, key)
         path, is_local = place.path, bool(place.path) and not is_shared(key, place)
-        unfinished = [locate_unfinished(path)] if is_local and os.path.isdir(locate_unfinished(path)) else []
-        asides = _list_asides(path) if is_local else []
+        unfinished = [locate_unfinished(path)] if is_local and is_real_folder(locate_unfinished(path)) else []
+        asides = list_place_asides(path) if is_local else []
         needed_by = _find_need(project, index, key, place, claims) if is_local else ""
         idle = [*asides, path] if is_local and not needed_by else asides
         details = project.record["details"].get(key, {})
@@ -91,6 +86,7 @@ def list_copies(project: HostProject) -> dict[str, Any]:
             "size": measure_size(path) if is_local else None,
             "asides": {aside: measure_size(aside) for aside in asides},
             "unfinished": {folder: measure_size(folder) for folder in unfinished},
+            "generation": read_generation(path) if unfinished else 0,
             "needed_by": needed_by,
             "fingerprints": {top: compute_fingerprint(top) for top in idle},
             # Before there was a lineage, a move left only the seal.
@@ -126,7 +122,7 @@ def remove_copy(project: HostProject, key: str, path: str, fingerprint: str) -> 
     the one that it had in the list; "" for what is unfinished."""
     place = locate_data(project, key)
     is_main = path == place.path
-    if not is_main and path not in (*_list_asides(place.path), locate_unfinished(place.path)):
+    if not is_main and path not in (*list_place_asides(place.path), locate_unfinished(place.path)):
         raise Failure(f"{path} is no copy of {key}")
     claims = _list_claims(project) if is_main else []
     if needed_by := _find_need(
@@ -135,6 +131,8 @@ def remove_copy(project: HostProject, key: str, path: str, fingerprint: str) -> 
         raise Failure(f"{path} is needed by {needed_by}")
     if path != locate_unfinished(place.path) and compute_fingerprint(path) != fingerprint:
         raise Failure(f"{path} has changed since it was listed", "", "`overweave data` shows its state")
+    if is_mount_point(place.path):
+        complete_renames(place.path)
     # The place itself may be a volume's folder, or a disk.
     is_emptied = is_main and os.path.isdir(path)
     for entry in (
@@ -146,6 +144,8 @@ def remove_copy(project: HostProject, key: str, path: str, fingerprint: str) -> 
             os.unlink(entry)
     if is_main:
         project.forget_files(path)
+    with contextlib.suppress(OSError):
+        os.rmdir(f"{place.path}/{ASIDE}")
     if place.volume and project.record["data"].get(key) != OWN:
         _remove_empty_volume(project, key, place)
 

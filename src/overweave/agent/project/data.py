@@ -4,35 +4,59 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import shutil
+import time
 from typing import TYPE_CHECKING, TypedDict
 
+from overweave.agent.data.disks import find_missing_disk
+from overweave.agent.data.mount_points import (
+    ASIDE_STEM,
+    choose_inner_aside,
+    complete_renames,
+    drop_note,
+    empty_disk,
+    fill_disk,
+    is_mount_point,
+    is_real_folder,
+    list_contents,
+    make_own_folder,
+    move_off_disk,
+)
 from overweave.agent.linux.mounts import find_mount
 from overweave.agent.model.data_keys import VOLUME, parse_key
-from overweave.agent.model.placement import (
-    ARRIVED,
-    LEFT,
-    UNTOUCHED,
-    CopyDetails,
-    RecordFields,
-    is_anonymous,
-    is_within,
-)
+from overweave.agent.model.placement import ARRIVED, LEFT, UNTOUCHED, CopyDetails, RecordFields, is_anonymous
 from overweave.agent.model.shipping import decode_manifest
 
 from .frames import NOTE, Failure, send_frame
-from .origins import UNFINISHED, has_files, set_aside, walk_paths
-from .places import Place, check_seal, compute_fingerprint, is_shared, locate_data, require_unused
+from .origins import (
+    ASIDE,
+    choose_aside_name,
+    find_last_write,
+    has_files,
+    list_asides,
+    set_aside,
+    walk_paths,
+)
+from .origins import NOT_DATA as NOT_DATA
+from .places import (
+    Place,
+    check_seal,
+    compute_fingerprint,
+    foresee_path,
+    is_shared,
+    locate_data,
+    require_unused,
+)
+from .places import locate_unfinished as locate_unfinished
 from .project import HostProject, run_program
 from .state import LABEL
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-TAR = ("tar", "--numeric-owner", "--xattrs", "--xattrs-include=*", "--blocking-factor=128")
-"""ACLs travel as attributes: --acls would go by the users' names, whose numbers differ between hosts."""
-NOT_DATA = ("lost+found", UNFINISHED)
-"""These names at the top of a folder are not copied."""
+SPARE_SHARE, SPARE_BYTES = 0.05, 1 << 30
+"""A copy leaves the lesser of the two free, for whatever else writes to its disk."""
 
 
 class SourceData(TypedDict):
@@ -43,33 +67,24 @@ class SourceData(TypedDict):
     lineage: list[str]
 
 
-def locate_unfinished(path: str) -> str:
-    """Return where a copy is unpacked: beside its place, or inside one that is a disk of its own."""
-    return f"{path}/{UNFINISHED}" if find_mount(path).point == path else path + UNFINISHED
-
-
 def measure_size(path: str) -> int:
-    """Return the bytes that a path takes on its disk; 0 if it is missing."""
-    return int((run_program("", "du", "-sB1", "--", path) or "0").split()[0]) if os.path.lexists(path) else 0
+    """Return the bytes that a path takes on its disk, apart from `NOT_DATA`; 0 if it is missing."""
+    if not os.path.lexists(path):
+        return 0
+    top = re.sub(r"[][*?\\]", r"\\\g<0>", path)
+    own = (f"--exclude={top}/{name}" for name in NOT_DATA)
+    return int((run_program("", "du", "-sB1", *own, "--", path) or "0").split()[0])
 
 
-def require_room(project: HostProject, sizes: dict[str, int], paths: RecordFields) -> None:
-    """Raise `Failure` unless the data fits beside all that is there."""
-    project.set_fields(paths)
-    require_gnu_tar()
-    needed: dict[int, int] = {}
-    for key, size in sizes.items():
-        if path := locate_data(project, key).path:
-            size -= measure_size(locate_unfinished(path))
-        path = path or f"{project.engine.get('/info')['DockerRootDir']}/volumes"
-        while not os.path.exists(path):
-            path = os.path.dirname(path)
-        device, free = os.stat(path).st_dev, shutil.disk_usage(path).free
-        needed[device] = needed.get(device, 0) + size
-        if needed[device] > free:
-            raise Failure(
-                f"the data needs {needed[device] >> 20} MB, and {path} has room for {free >> 20} MB"
-            )
+def measure_room(path: str) -> tuple[int, int]:
+    """Return the free bytes on the disk of a path that exists, and how many of them a copy must leave."""
+    usage = shutil.disk_usage(path)
+    return usage.free, min(SPARE_BYTES, int(SPARE_SHARE * usage.total))
+
+
+def _has_room_for(path: str, folder: str) -> bool:
+    free, spare = measure_room(folder)
+    return measure_size(path) + spare < free
 
 
 def require_gnu_tar() -> None:
@@ -95,16 +110,50 @@ def prepare_copy(project: HostProject, key: str, labels: Mapping[str, str], path
     try, or else a duplicate of the outdated copy. A new volume gets these ``labels``."""
     project.set_fields(paths)
     path = create_place(project, key, labels).path
-    project.record["details"].setdefault(key, {})["is_awaited"] = True
-    project.save_record()
-    # Only root may enter the outer folder, since the inner one gets the source's owner and mode.
-    os.makedirs(unfinished := locate_unfinished(path), 0o700, exist_ok=True)
-    os.makedirs(copy := f"{unfinished}/copy", exist_ok=True)
-    is_beside = not is_within(unfinished, path)
-    if is_beside and not os.listdir(copy) and 0 < measure_size(path) < shutil.disk_usage(copy).free:
+    copy = open_unfinished(project, key, path)
+    is_duplicated = not (is_mount_point(path) or os.listdir(copy)) and os.path.lexists(path)
+    if is_duplicated and _has_room_for(path, copy):
         # If this fails, there is only more to send.
         run_program("", "cp", "--archive", "--reflink=auto", "--", "/".join(split_path(path)), copy)
     return bool(os.listdir(copy))
+
+
+def open_unfinished(project: HostProject, key: str, path: str) -> str:
+    """Record that data is on its way to a path, and return the folder of its copy."""
+    details = project.record["details"].setdefault(key, {})
+    details["is_awaited"], details["mount_point"] = True, find_mount(path).point
+    project.save_record()
+    return create_unfinished(path)
+
+
+def create_unfinished(path: str, *, anew: bool = False) -> str:
+    """Make the folder for the copy of a place, and return it."""
+    # Only root may enter the outer folder, since the inner one gets the source's owner and mode.
+    make_own_folder(unfinished := locate_unfinished(path))
+    os.chown(unfinished, 0, 0)
+    os.chmod(unfinished, 0o700)
+    make_own_folder(copy := f"{unfinished}/copy")
+    if anew:
+        shutil.rmtree(copy)
+        make_own_folder(copy)
+    return copy
+
+
+def set_unfinished_aside(path: str) -> None:
+    """Keep the unfinished copy of a place like an old one, so that no other copy is made on top of it."""
+    copy = f"{(unfinished := locate_unfinished(path))}/copy"
+    if is_real_folder(unfinished) and is_real_folder(copy) and has_files(copy):
+        os.rename(
+            copy, aside := choose_inner_aside(path) if is_mount_point(path) else choose_aside_name(path)
+        )
+        send_frame(NOTE, f"the unfinished copy is kept as {aside}")
+    shutil.rmtree(unfinished, ignore_errors=True)
+
+
+def list_place_asides(path: str) -> list[str]:
+    """Return what was set aside from a place, beside it or inside."""
+    inner = list_asides(f"{path}/{ASIDE}/{ASIDE_STEM}") if is_real_folder(f"{path}/{ASIDE}") else []
+    return [*list_asides(path), *filter(is_real_folder, inner)]
 
 
 def record_arrival(project: HostProject, key: str, place: Place, source: SourceData) -> None:
@@ -119,39 +168,41 @@ def record_arrival(project: HostProject, key: str, place: Place, source: SourceD
     run_program(f"{path} can't be written", "sync", "-f", path)
     project.record["data"][key] = ARRIVED
     project.record["details"][key] = CopyDetails(
-        volume=place.volume, seal=[compute_fingerprint(path), source["seal"][1]], lineage=source["lineage"]
+        volume=place.volume,
+        mount_point=find_mount(path).point,
+        inode=os.stat(path).st_ino,
+        seal=[compute_fingerprint(path), source["seal"][1]],
+        lineage=source["lineage"],
+        current_until=time.time(),
     )
     project.save_record()
+    drop_note(path)
 
 
 def create_place(project: HostProject, key: str, labels: Mapping[str, str]) -> Place:
-    if (place := locate_data(project, key)).volume and not place.path and not place.obstacle:
+    """Return the place to which data is about to be copied. A new volume gets these ``labels``."""
+    place = locate_data(project, key)
+    if disk := find_missing_disk(project.record, foresee_path(project, place))[0]:
+        raise Failure(f"the disk for the data is not mounted at {disk}")
+    if place.volume and not place.path and not place.obstacle:
         # Compose would offer to recreate a volume whose hash is that of another version.
         options = [f"--label={name}={text}" for name, text in labels.items() if name != f"{LABEL}config-hash"]
         run_program("the volume can't be created", "docker", "volume", "create", *options, place.volume)
         place = locate_data(project, key)
     if not place.path:
         raise Failure(f"{key} can't be written: {place.obstacle}")
+    if is_mount_point(place.path):
+        complete_renames(place.path)
     return place
 
 
 def put_in_place(project: HostProject, place: Place, copy: str) -> None:
-    path = place.path
-    if find_mount(path).point != path:
-        _clear_place(project, place)
-        os.rename(copy, path)
-        return
-    require_unused(project, place)
-    there = [f"{path}/{name}" for name in os.listdir(path) if name not in NOT_DATA]
-    if any(map(has_files, there)):
-        raise Failure(f"{path} has data already")
-    for folder in there:
-        _remove_empty_folders(folder)
-    # Renaming keeps all of the entries, and tar all of the folder itself.
-    script = 'cd "$1"; to=$2; shift 2; "$@" --format=posix --no-recursion -cf- . | "$@" -C "$to" -xpf-'
-    for name in os.listdir(copy):
-        os.rename(f"{copy}/{name}", f"{path}/{name}")
-    run_program(f"{path} can't be written", "sh", "-ec", script, "sh", copy, path, *TAR)
+    """Make a verified copy the data of a place, and set aside what that has. `record_arrival` follows."""
+    _clear_place(project, place)
+    if is_mount_point(place.path):
+        fill_disk(place.path, copy)
+    else:
+        os.rename(copy, place.path)
 
 
 def _remove_empty_folders(top: str) -> None:
@@ -163,22 +214,59 @@ def _remove_empty_folders(top: str) -> None:
 def _clear_place(project: HostProject, place: Place) -> None:
     """Set aside whatever lies at a place."""
     require_unused(project, place)
-    if os.path.isdir(place.path) and not has_files(place.path):
-        _remove_empty_folders(place.path)
-    if os.path.lexists(place.path):
-        send_frame(NOTE, f"what was there is kept as {set_aside(place.path)}")
+    if is_mount_point(place.path):
+        _clear_disk(place.path)
+    else:
+        if os.path.isdir(place.path) and not has_files(place.path):
+            _remove_empty_folders(place.path)
+        if os.path.lexists(place.path):
+            send_frame(NOTE, f"what was there is kept as {set_aside(place.path)}")
     project.forget_files(place.path)
+
+
+def _clear_disk(disk: str) -> None:
+    complete_renames(disk)
+    entries = [f"{disk}/{name}" for name in list_contents(disk)]
+    if not any(map(has_files, entries)):
+        for folder in filter(is_real_folder, entries):
+            _remove_empty_folders(folder)
+    if list_contents(disk):
+        empty_disk(disk, aside := choose_inner_aside(disk))
+        send_frame(NOTE, f"what was there is kept as {aside}")
+
+
+def _free_disk(disk: str) -> None:
+    """Take what is set aside off a disk that has nothing else. PostgreSQL, for one, begins only in a folder
+    without any entry; where lost+found is, it was never told to."""
+    if os.listdir(disk) != [ASIDE]:
+        return
+    if _has_room_for(f"{disk}/{ASIDE}", os.path.dirname(disk)):
+        for aside in list_asides(f"{disk}/{ASIDE}/{ASIDE_STEM}"):
+            send_frame(NOTE, f"that is now {move_off_disk(disk, aside)}, so that the disk is empty")
+    try:
+        os.rmdir(f"{disk}/{ASIDE}")
+    except OSError:
+        send_frame(NOTE, f"there is no room beside {disk}: if the service wants it empty, move {ASIDE} away")
 
 
 def renew_place(project: HostProject, key: str, sets_aside: bool) -> None:
     """Forget what a place has had, so that a service may start on what lies there, or else on nothing."""
     place = locate_data(project, key)
-    if sets_aside and has_files(place.path):
+    if is_mount_point(place.path):
+        complete_renames(place.path)
+        set_unfinished_aside(place.path)
+        if sets_aside:
+            if has_files(place.path):
+                _clear_place(project, place)
+            _free_disk(place.path)
+    elif sets_aside and has_files(place.path):
         _clear_place(project, place)
         if place.volume:
             os.mkdir(place.path)
     project.record["data"].pop(key, None)
     project.record["details"][key] = CopyDetails(volume=place.volume if place.path else "")
+    if place.path:
+        project.record["details"][key]["mount_point"] = find_mount(place.path).point
     project.save_record()
 
 
@@ -188,6 +276,7 @@ def seal_data(project: HostProject, key: str, seal: list[str]) -> None:
     if compute_fingerprint(place.path) != seal[0]:
         raise Failure(f"{place.path} has changed while it was copied")
     project.record["details"].setdefault(key, {})["seal"] = seal
+    project.record["details"][key]["current_until"] = time.time()
     project.record["details"][key].setdefault("lineage", []).extend(seal)
     project.save_record()
 
@@ -203,4 +292,6 @@ def leave_data(project: HostProject, keys: Sequence[str]) -> None:
         if not is_shared(key, place) and check_seal(project, key, place)[0] != UNTOUCHED:
             with contextlib.suppress(FileNotFoundError):
                 details["seal"] = [compute_fingerprint(place.path), ""]
+                # Its host may have been away for long, so the present time would say too much.
+                details["current_until"] = find_last_write(place.path, None)
     project.save_record()

@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING, Any
 from overweave.agent.addresses.holders import hold_addresses, remove_holders
 from overweave.agent.addresses.requests import forget_addresses, survey_addresses, write_addresses
 from overweave.agent.data.archives import receive_archive, send_archive
+from overweave.agent.data.disks import forget_disk
 from overweave.agent.data.holes import fetch_sparse_files, serve_sparse_files
 from overweave.agent.data.requests import find_hidden_data, survey_moves
+from overweave.agent.data.room import clear_way, require_room, survey_room
 from overweave.agent.data.sharing import list_sharing_groups
 from overweave.agent.data.sync import fetch_changes, serve_changes
 from overweave.agent.data.verification import (
@@ -40,7 +42,6 @@ from .data import (
     prepare_copy,
     read_labels,
     renew_place,
-    require_room,
     seal_data,
 )
 from .files import compare_files, copy_files, delete_unused_files
@@ -90,6 +91,7 @@ UNLOCKED: tuple[Any, ...] = (
     describe_image,
     list_image_volumes,
     survey_moves,
+    survey_room,
     find_hidden_data,
     list_sharing_groups,
     inspect_copies,
@@ -126,6 +128,8 @@ WRITING: tuple[Any, ...] = (
     seal_data,
     leave_data,
     remove_copy,
+    forget_disk,
+    clear_way,
     prepare_copy,
     fetch_changes,
     fetch_sparse_files,
@@ -151,6 +155,7 @@ INSPECTING: tuple[Any, ...] = (
     inspect_copies,
     list_copies,
     survey_moves,
+    survey_room,
     find_hidden_data,
     list_sharing_groups,
 )

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import itertools
 import os
+import re
 import stat
 import time
 from typing import TYPE_CHECKING
@@ -32,7 +34,12 @@ if TYPE_CHECKING:
 WRITTEN, CODE, THEIRS = "written", "code", "theirs"
 """The origins of a file. CODE has not changed since it was equal to the user's file, and looks like no data.
 That proves nothing, so it may be updated only if it is kept."""
-UNFINISHED = ".overweave-unfinished"
+UNFINISHED, ASIDE = ".overweave-unfinished", ".overweave-aside"
+"""Inside a mount point: the folders for a copy that is on its way, and for what is set aside."""
+NOT_DATA = ("lost+found", UNFINISHED, ASIDE)
+"""These names at the top of a folder are not copied."""
+ASIDE_SUFFIX = r"\.before-\d{8}-\d{6}-\d+"
+MAX_DATED_PATHS = 2000
 
 
 def read_signature(path: str, digests: DigestCache | None = None) -> str:
@@ -89,15 +96,25 @@ def is_of_earlier_release(entry: ShippedFile) -> bool:
 
 
 def walk_paths(top: str) -> Iterator[str]:
-    """Yield a path and all below it, in a fixed order. A copy that is on its way there is no part of it."""
+    """Yield a path and all below it, in a fixed order. Our own folders in it are no part of it."""
     yield top
     for folder, folders, files in os.walk(top):
-        folders[:] = sorted(name for name in folders if (folder, name) != (top, UNFINISHED))
+        folders[:] = sorted(name for name in folders if folder != top or name not in (UNFINISHED, ASIDE))
         yield from (f"{folder}/{name}" for name in sorted(folders + files))
 
 
 def has_files(top: str) -> bool:
     return any(map(os.path.isfile, walk_paths(top)))
+
+
+def find_last_write(top: str, limit: int | None = MAX_DATED_PATHS) -> float:
+    """Return the time of the newest file among the first paths below one; 0 for none."""
+    newest = 0.0
+    for path in itertools.islice(walk_paths(top), limit):
+        with contextlib.suppress(OSError):
+            info = os.lstat(path)
+            newest = max(newest, info.st_mtime if stat.S_ISREG(info.st_mode) else 0)
+    return min(newest, time.time())
 
 
 def has_own_data(
@@ -135,6 +152,15 @@ def choose_aside_name(path: str) -> str:
     """Return a free name beside a path, for what is set aside from it."""
     names = (f"{path}.before-{time.strftime('%Y%m%d-%H%M%S')}-{number}" for number in itertools.count(1))
     return next(name for name in names if not os.path.lexists(name))
+
+
+def list_asides(path: str) -> list[str]:
+    """Return what was set aside beside a path."""
+    folder, name = os.path.split(path)
+    names = os.listdir(folder) if os.path.isdir(folder) else ()
+    return sorted(
+        f"{folder}/{other}" for other in names if re.fullmatch(re.escape(name) + ASIDE_SUFFIX, other)
+    )
 
 
 def set_aside(path: str) -> str:

@@ -7,18 +7,21 @@ import os
 import re
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
+from overweave.agent.data.disks import find_covering_disk, find_missing_disk, is_unmounted
+from overweave.agent.data.mount_points import has_leftovers, is_mount_point, is_real_folder, list_contents
 from overweave.agent.linux.mounts import Mount, find_mount
 from overweave.agent.model.data_keys import (
     PATH,
     make_anonymous_key,
     parse_key,
 )
-from overweave.agent.model.health import name_service
+from overweave.agent.model.health import COVERED_DATA, name_service
 from overweave.agent.model.placement import (
     ARRIVED,
     OWN,
     PARTIAL,
     TOUCHED,
+    UNCHECKED,
     UNTOUCHED,
     is_anonymous,
     is_host_path,
@@ -29,7 +32,7 @@ from overweave.agent.model.placement import (
 from overweave.agent.model.shipping import WRITABLE
 
 from .frames import Failure
-from .origins import has_files, has_own_data, walk_paths
+from .origins import UNFINISHED, find_last_write, has_files, has_own_data, walk_paths
 from .project import HostProject
 from .state import get_label, get_name, list_entries
 
@@ -37,7 +40,12 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Sequence
 
 ANONYMOUS_NAME = re.compile("[0-9a-f]{64}")
-NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph")
+NETWORK_FILE_SYSTEMS = (
+    *("nfs", "cifs", "smb", "ceph", "glusterfs", "lustre", "gpfs", "beegfs", "gfs2", "ocfs2", "afs", "pvfs2"),
+    *("sshfs", "s3fs", "gcsfuse", "rclone", "juicefs", "seaweedfs", "mfs", "moosefs", "lizardfs", "goofys"),
+    *("geesefs", "blobfuse", "davfs"),
+)
+"""How their names begin, after any `fuse.`. Other FUSE mounts, such as mergerfs, are local."""
 VOLATILE_FOLDERS = ("/run", "/tmp", "/dev")  # noqa: S108
 """What is in them may go at each boot."""
 
@@ -65,7 +73,12 @@ class DataReport(TypedDict):
     volume: str
     is_named: bool
     is_shared: bool
-    is_mount_point: bool
+    has_leftovers: bool
+    missing_disk: str
+    disk_setting: str
+    current_until: float
+    unfinished: str
+    unfinished_until: float
     loss: str
     seal: str
     checksum: str
@@ -90,6 +103,18 @@ def locate_data(project: HostProject, key: str) -> Place:
     if volume["Driver"] != "local" or volume["Options"]:
         return Place("", name, "it has a driver or a device of its own")
     return Place(volume["Mountpoint"], name, "each of several containers has its own" if others else "")
+
+
+def foresee_path(project: HostProject, place: Place) -> str:
+    """Return the path of a place, or the one that a missing volume would get; "" if it has none."""
+    if place.path or place.obstacle or place.is_volatile:
+        return place.path
+    return f"{project.engine.get('/info')['DockerRootDir']}/volumes/{place.volume}/_data"
+
+
+def locate_unfinished(path: str) -> str:
+    """Return where a copy is unpacked: beside its place, or inside one that is a disk of its own."""
+    return f"{path}/{UNFINISHED}" if is_mount_point(path) else path + UNFINISHED
 
 
 def _list_anonymous_names(project: HostProject, key: str) -> list[str]:
@@ -174,7 +199,11 @@ def is_shared(key: str, place: Place) -> bool:
     if not is_host_path(key):
         return False
     os.path.exists(f"{place.path}/.")  # This makes an automounter mount it.
-    return find_mount(place.path).kind.startswith(NETWORK_FILE_SYSTEMS)
+    return is_network_file_system(find_mount(place.path).kind)
+
+
+def is_network_file_system(kind: str) -> bool:
+    return kind.lower().rpartition(".")[2].startswith(NETWORK_FILE_SYSTEMS)
 
 
 def compute_fingerprint(top: str) -> str:
@@ -208,9 +237,13 @@ def find_loss(
         # An earlier release has set the mark, and did so before Compose made the place.
         has_failed = any(not started["is_ready"] for started in record["started"].values())
         return "" if os.path.exists(place.path) or has_failed else "is gone"
-    disk = details.get("mount_point", "/")
-    if is_within(place.path, disk) and not is_within(find_mount(place.path, mounts).point, disk):
+    if details.get("has_lost_disk"):
+        return "was on a disk that is gone for good"
+    path = foresee_path(project, place)
+    if is_unmounted(disk := details.get("mount_point", "/"), path, mounts):
         return f"is on a disk that is not mounted at {disk}"
+    if disk := find_covering_disk(details, path, mounts):
+        return f"{COVERED_DATA} {disk}"
     if not os.path.exists(place.path):
         # Several containers each had an anonymous volume, and no name leads to those.
         return "is gone" if details.get("had_data" if details.get("volume") == "" else "inode") else ""
@@ -226,6 +259,10 @@ def _holds_data(
         return bool(place.obstacle)
     if is_shared(key, place):
         return True
+    if is_mount_point(place.path) and not any(
+        has_files(f"{place.path}/{name}") for name in list_contents(place.path)
+    ):
+        return False
     if (parts := parse_key(key)).kind == PATH and not is_host_path(key):
         return has_own_data(
             locate_mount(project.record, parts.path), project.manifest, kind, local, project.digests
@@ -261,6 +298,12 @@ def observe_data(project: HostProject, keys: Iterable[str], *, has_run: bool = F
             details["volume"] = "" if place.obstacle else place.volume
 
 
+def _is_placed_here(project: HostProject, key: str) -> bool:
+    """Return whether an unfinished change has brought some data's service to this host."""
+    place = project.record["placement"]["data"].get(key)
+    return bool(place and project.record["host"] in place["next"])
+
+
 def inspect_data(
     project: HostProject,
     index: MountIndex,
@@ -285,7 +328,15 @@ def inspect_data(
         obstacle = f"{', '.join(sorted(strangers))} writes to it, too"
     if shared := is_shared(key, place):
         obstacle = "it is on a network file system"
-    seal, checksum = check_seal(project, key, place) if checks_seal or own else (TOUCHED, "")
+    is_needed = checks_seal or own or _is_placed_here(project, key)
+    seal, checksum = check_seal(project, key, place) if is_needed else (UNCHECKED, "")
+    is_running, path = any(user[3] for user in own), "" if place.is_volatile else foresee_path(project, place)
+    missing_disk, disk_setting = find_missing_disk(project.record, path) if path else ("", "")
+    is_idle = bool(place.path) and not (is_running or shared or place.is_volatile)
+    # A seal is dropped once a service has run on the copy.
+    until = details.get("current_until", 0) if details.get("seal") else 0
+    copy = f"{locate_unfinished(place.path)}/copy"
+    unfinished = copy if is_idle and is_real_folder(copy) and has_files(copy) else ""
     return {
         "exists": os.path.isdir(place.path) or os.path.isfile(place.path) or bool(place.obstacle),
         "has_data": _holds_data(project, key, place, kind, local),
@@ -294,8 +345,13 @@ def inspect_data(
         "volume": place.volume,
         "is_named": details.get("is_named") or not ANONYMOUS_NAME.fullmatch(place.volume),
         "is_shared": shared,
-        "is_mount_point": bool(place.path) and find_mount(place.path).point == place.path,
-        "loss": find_loss(project, key, place, is_running=any(user[3] for user in own)),
+        "has_leftovers": is_mount_point(place.path) and has_leftovers(place.path),
+        "missing_disk": missing_disk,
+        "disk_setting": disk_setting,
+        "current_until": until or (find_last_write(place.path) if is_idle else 0),
+        "unfinished": unfinished,
+        "unfinished_until": find_last_write(unfinished) if unfinished else 0,
+        "loss": find_loss(project, key, place, is_running=is_running),
         "seal": seal,
         "checksum": checksum,
         "users": own,

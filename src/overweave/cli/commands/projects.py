@@ -214,6 +214,8 @@ def exec_(
     | {
         "prune": "remove the outdated copies from which the data in use was copied, after asking",
         "discard": "with --prune, also remove this copy that it would keep, as in HOST:PATH",
+        "forget-disk": "give up a disk that is gone for good, as in HOST:MOUNT_POINT, so that data may go "
+        "into its bare folder",
     },
 )
 def data(
@@ -225,6 +227,7 @@ def data(
     service: list[str] | None = None,
     prune: bool = False,
     discard: list[str] | None = None,
+    forget_disk: str = "",
 ) -> None:
     """
     Show where a project's data is.
@@ -242,6 +245,11 @@ def data(
 
     if discard and not prune:
         raise UsageError("--discard works only with --prune", hint="add --prune")
+    if forget_disk:
+        if prune:
+            raise UsageError("--forget-disk does not go with --prune", hint="run one after the other")
+        _forget_disk(c, options, forget_disk)
+        return
     # Only a removal takes the lock, so that the list also works during a move.
     with start_run(
         c, options if prune else replace(options, names=READING.names), skip_unreachable=True
@@ -266,6 +274,27 @@ def data(
             run.gather(gather_facts)
             apply_plan(run.session, plan)
             run.show(Text(f"removed {size}"), report(removed=[row._asdict() for row in removed]))
+
+
+def _forget_disk(c: FleetContext, options: Options, address: str) -> None:
+    from overweave.overlay.changes import apply_plan
+    from overweave.overlay.gather import gather_facts
+    from overweave.projects.change.answers import find_host_name
+    from overweave.projects.data.listing import plan_forgetting
+    from overweave.projects.survey.facts import group_by_project, survey_host
+
+    word, separator, rest = address.partition(":/")
+    if not (word and separator and rest.strip("/")):
+        raise UsageError(f"--forget-disk {address} names no mount point", hint="write it as db1:/mnt/data")
+    with start_run(c, options, skip_unreachable=True) as run:
+        host, point = find_host_name("--forget-disk", word, run.session.fleet), f"/{rest.strip('/')}"
+        plan = plan_forgetting(group_by_project({host: survey_host(run.session, host)}), host, point)
+        preview = Text(f"{'some' if plan else 'no'} project has had data on the disk at {point} of {host}")
+        report = build_json_report("data", data=[])
+        if run.confirm_plan(plan, f"This gives up the disk at {point} of {host}.", preview, report):
+            run.gather(gather_facts)
+            apply_plan(run.session, plan)
+            run.show(Text(f"data may now go into the bare folder {point} of {host}"), report)
 
 
 @cluster_task(

@@ -13,7 +13,7 @@ from overweave.agent.model.data_keys import (
     parse_key,
 )
 from overweave.core.printable import to_safe_line
-from overweave.core.wording import format_size
+from overweave.core.wording import format_size, format_time
 from overweave.projects.data.listing import (
     IN_USE,
     MISSING,
@@ -50,7 +50,18 @@ def render_data(rows: Sequence[DataRow]) -> RenderableType:
         services = f"{row.project}/" * has_several + (", ".join(row.services) or "-")
         cells = (services, row.host, _name_data(row), format_size(row.size), row.state)
         table.add_row(*(Text(to_safe_line(cell)) for cell in cells), style=STYLES.get(row.state, "dim"))
-    return Group(table, *render_kept(rows))
+    return Group(table, *_render_remarks(rows), *render_kept(rows))
+
+
+def _render_remarks(rows: Sequence[DataRow]) -> Iterator[Text]:
+    """Yield what has happened to each missing copy, and how old the outdated ones are."""
+    for row in rows:
+        subject = f"{_name_data(row)} on {row.host}"
+        if row.loss:
+            yield Text(to_safe_line(f"{subject} {row.loss}"), style="red")
+        elif row.current_until and row.state in OUTDATED_STATES:
+            date = format_time(row.current_until)
+            yield Text(to_safe_line(f"{subject} lacks what was written since {date}"), style="dim")
 
 
 def render_kept(rows: Sequence[DataRow]) -> Iterator[Text]:

@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from overweave.agent.data.requests import MoveSurvey, PlaceSurvey, find_hidden_data, survey_moves
+from overweave.agent.data.room import RoomSurvey, survey_room
 from overweave.agent.data.sync import MIN_VERSION
 from overweave.agent.images.making import list_image_volumes
 from overweave.core.grouping import group_by_key
 from overweave.core.protocols import Activity
 from overweave.overlay.session import Session
 from overweave.projects.data.memory import recall_places
-from overweave.projects.data.transfers import Mover
+from overweave.projects.data.room import Rooms, list_copied
+from overweave.projects.data.transfers import Convoy, Mover
 from overweave.projects.data.views import Outlook, Volumes, foresee_volumes, list_covers, list_keepers
 from overweave.projects.planning.decisions import Decisions
 from overweave.projects.planning.intent import Intent
 from overweave.projects.planning.plan import ProjectPlan
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.facts import States
+from overweave.projects.survey.remote import RemoteProject
 
 NO_PLACE = PlaceSurvey(sharers=(), size=0, name=".", is_small=True)
 
@@ -58,6 +61,28 @@ def survey_mover(session: Session, decided: Decisions) -> Mover:
         session.progress("", Activity("measuring the data that moves"))
     surveys: Mapping[str, MoveSurvey] = session.each(sources | targets, ask_host).all()
     return Mover(decided.bundle.name, states, decided.hosts, data, surveys)
+
+
+def survey_rooms(session: Session, movers: Sequence[Mover], convoys: Mapping[str, Convoy]) -> Rooms:
+    """Ask the hosts to which data is copied for their room."""
+    targets = group_by_key(
+        (move.target, (mover, move.key))
+        for mover in movers
+        for move in list_copied(mover, convoys[mover.name])
+        if mover.states[move.target].machine
+    )
+
+    def ask_host(host: str) -> dict[tuple[str, str, str], RoomSurvey]:
+        paths = {mover.name: mover.states[host].paths for mover, _ in targets[host]}
+        return {
+            (name, host, key): room
+            for name, keys in group_by_key((mover.name, key) for mover, key in targets[host]).items()
+            for key, room in RemoteProject(name).call(session, host, survey_room, keys, paths[name]).items()
+        }
+
+    return {
+        at: room for found in session.each(targets, ask_host).all().values() for at, room in found.items()
+    }
 
 
 def read_new_volumes(session: Session, project: ProjectPlan) -> Volumes:

@@ -22,6 +22,8 @@ from overweave.overlay.session import Session
 from overweave.projects.data.cases import Namesake
 from overweave.projects.data.choices import Choices
 from overweave.projects.data.namesakes import find_namesake
+from overweave.projects.data.plan import Move
+from overweave.projects.data.room import Landing, plan_landings
 from overweave.projects.data.stages import join_data_stages
 from overweave.projects.data.transfers import Convoy, plan_convoys
 from overweave.projects.hosts.drain import plan_mark
@@ -57,7 +59,7 @@ from overweave.remote.clients.image_archive import verify_archive
 from overweave.remote.steps import Plan, Stage, Step, make_plan
 
 from .answers import read_choices, read_typed_places
-from .data_questions import find_outlook, survey_mover
+from .data_questions import find_outlook, survey_mover, survey_rooms
 from .deployers import has_deployed_work
 from .former_builds import plan_translations, restore_former_builds, translate_records
 from .model import Change, Checkout, Kept
@@ -223,11 +225,13 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
         with collect_refusals(refusals):
             decided.append(_decide_order(session, replace(order, bundle=bundle), states, around))
     raise_refusals(refusals)
-    convoys = plan_convoys([survey_mover(session, decisions) for decisions in decided])
+    convoys = plan_convoys(movers := [survey_mover(session, decisions) for decisions in decided])
+    landings = plan_landings(movers, convoys, survey_rooms(session, movers, convoys))
     projects = []
     for decisions in decided:
         with collect_refusals(refusals):
-            projects.append(_plan_steps(session, decisions, convoys[decisions.bundle.name]))
+            name = decisions.bundle.name
+            projects.append(_plan_steps(session, decisions, convoys[name], landings[name]))
     refusals += find_double_claims(claim for d in decided for claim in list_claims(d.bundle, d.hosts))
     with collect_refusals(refusals):
         packages = _plan_packages(compose, decided, installs=session.wanted.install_docker)
@@ -259,17 +263,23 @@ def _decide_order(session: Session, order: Order, states: States, around: Surrou
     return decide_project(bundle, states, intent, around)
 
 
-def _plan_steps(session: Session, decisions: Decisions, convoy: Convoy) -> ProjectPlan:
+def _plan_steps(
+    session: Session, decisions: Decisions, convoy: Convoy, landings: Mapping[Move, Landing]
+) -> ProjectPlan:
     bundle, states = decisions.bundle, decisions.states
     packer = Packer(decisions, resolve_guests(session, bundle, list_guests(decisions)))
     try:
-        project = plan_project(packer, compare_shipments(session, bundle, states, packer.shipments), convoy)
+        project = plan_project(
+            packer, compare_shipments(session, bundle, states, packer.shipments), convoy, landings
+        )
     except ImagesMissing as e:
         # Only now is it known which services start. No registry is asked for the images of the others.
         if {*e.services} <= {*decisions.intent.restored}:
             raise
         intent = replace(decisions.intent, restored={*decisions.intent.restored, *e.services})
-        return _plan_steps(session, decide_project(bundle, states, intent, decisions.around), convoy)
+        return _plan_steps(
+            session, decide_project(bundle, states, intent, decisions.around), convoy, landings
+        )
     for image, archive in require_step_archives(project.preparation.steps).items():
         verify_archive(image, archive)
     return project

@@ -7,6 +7,7 @@ from itertools import pairwise
 from shlex import quote
 
 from overweave.agent.model.health import (
+    COVERED_DATA,
     CRASHING,
     DISK,
     HANGING,
@@ -60,7 +61,11 @@ def _advise(ailment: Ailment, host: str, states: States, container: Vitals | Non
     if ailment.check in (DISK, READ_ONLY, HANGING):
         return _advise_on_disk(ailment)
     if not host:
-        return f"`overweave up -p {project} --place {service}=HOST --start-empty {service}` starts it afresh"
+        return (
+            "if it had data, add its host again; "
+            f"`overweave up -p {project} --place {service}=HOST --start-empty {service}` starts it afresh, "
+            "without anything that it has written"
+        )
     if ailment.check == MISPLACED and host not in _list_move_sources(ailment.service, states):
         strays = " ".join(quote(found.name) for found in states[host].list_containers(ailment.service))
         return f"`docker rm -f {strays}` there, which keeps its volumes"
@@ -91,6 +96,12 @@ def _advise_on_data(ailment: Ailment, *, has_container: bool) -> str:
     command = f"overweave restart -p {project} {service}" if has_container else f"overweave up -p {project}"
     if ailment.problem.endswith(HIDDEN_DATA):
         return f"save what it has written since it started; then `{command}` mounts the present folder"
+    if point := ailment.problem.partition(COVERED_DATA)[2].strip():
+        return (
+            f"save what it has written to that disk, `umount {quote(point)}` there, then `{command}`; if "
+            f"you have copied the data to that disk, `overweave up -p {project} --use-data {service}` goes "
+            "on without what lies under it"
+        )
     return f"mount its disk or restore its data there, then `{command}`"
 
 

@@ -10,7 +10,15 @@ from overweave.agent.model.data_keys import (
     make_anonymous_key,
     parse_key,
 )
-from overweave.agent.model.placement import ARRIVED, PARTIAL, UNTOUCHED, is_anonymous, is_host_path, is_within
+from overweave.agent.model.placement import (
+    ARRIVED,
+    PARTIAL,
+    UNCHECKED,
+    UNTOUCHED,
+    is_anonymous,
+    is_host_path,
+    is_within,
+)
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.projects.reading.model import Bundle, Storage
@@ -49,6 +57,8 @@ class Case:
     - ``arriving``: the copies on the hosts that get a service, and lack a valid one.
     - ``spares``: the outdated copies on other hosts.
     - ``other``: the other project, the former services, or the paths at which the data is hidden.
+    - ``unfinished``: the hosts to which a move has begun to copy it.
+    - ``is_idle``: no service can write to it, and it has nothing that could be missed.
     """
 
     situation: Situation
@@ -61,11 +71,15 @@ class Case:
     spares: Sequence[Copy] = ()
     mounts: Sequence[list[str]] = field(default_factory=list)
     other: Sequence[str] = ()
+    unfinished: Sequence[Copy] = ()
+    is_idle: bool = False
 
     def decide(self, answers: Collection[Answer]) -> dict[str, Action] | None:
         """Return the action for each of the ``arriving`` hosts; None if the run is refused."""
         if not self.arriving:
             return {} if is_answered(self.situation, answers) else None
+        if self.unmounted and Answer.SEPARATE not in answers:
+            return None
         actions = {}
         for copy in self.arriving:
             action = choose_action(self.situation, self.describe(copy), answers, can_move=not self.obstacle)
@@ -73,6 +87,11 @@ class Case:
                 return None
             actions[copy.host] = action
         return actions
+
+    @property
+    def unmounted(self) -> list[Copy]:
+        """Those of the ``arriving`` that would be in the bare folder of a disk."""
+        return [copy for copy in self.arriving if copy.data.missing_disk and not self.is_idle]
 
     def describe(self, copy: Copy) -> Found:
         if not copy.data.has_data:
@@ -82,8 +101,10 @@ class Case:
                 return Found.SAME
         # A path of the host may be anybody's, whatever we have once done with it.
         is_known = copy.data.seal == UNTOUCHED or copy.mark in (ARRIVED, PARTIAL) or copy.state is State.LOST
-        if copy.data.is_mount_point or copy.data.obstacle or (is_host_path(self.key) and not is_known):
+        if copy.data.obstacle or (is_host_path(self.key) and not is_known):
             return Found.FIXED
+        if copy.state is State.OUTDATED and copy.data.seal == UNCHECKED:
+            return Found.CHANGED
         return FOUND_BY_STATE.get(copy.state, Found.FOREIGN)
 
     @property
@@ -193,7 +214,19 @@ class CaseFinder:
         spares = [c for c in copies.values() if c.state in FOUND_BY_STATE and c.host not in wanted]
         situation = find_situation(holders, leaving, arriving, spares, is_writable=storage.is_writable)
         situation = Situation.OTHER_PROJECT if other else situation
-        return Case(situation, storage.users, key, key, holders, leaving, arriving, spares, other=other)
+        return Case(
+            situation,
+            storage.users,
+            key,
+            key,
+            holders,
+            leaving,
+            arriving,
+            spares,
+            other=other,
+            unfinished=[copy for copy in copies.values() if copy.data.unfinished],
+            is_idle=situation is Situation.FINE and not storage.is_writable,
+        )
 
     def _list_undeclared_volumes(self, namesake: Namesake) -> Iterator[Case]:
         """Yield the cases of a namesake's services for which only the image can have declared a volume."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -11,6 +12,7 @@ from overweave.agent.model.data_keys import (
     parse_key,
 )
 from overweave.agent.model.placement import LEFT, PARTIAL, TOUCHED, DataPlace
+from overweave.core.wording import format_time
 from overweave.projects.survey.facts import DataState, States
 
 WIPED = "is gone, and so are the project's records"
@@ -68,6 +70,21 @@ def _find_state(host: str, data: DataState, mark: str, place: DataPlace) -> Stat
     if data.seal == TOUCHED or mark == PARTIAL:
         return State.CHANGED
     return State.OUTDATED
+
+
+def join_hosts(copies: Iterable[Copy], separator: str = ", ") -> str:
+    return separator.join(dict.fromkeys(copy.host for copy in copies))
+
+
+def describe_gap(copy: Copy) -> str:
+    """Say what a service would miss on a copy that is not the valid one."""
+    if copy.state is State.LOST:
+        return "without the data that it had there"
+    if not (until := copy.data.current_until):
+        return "without what was written elsewhere"
+    if copy.state is State.FOREIGN:
+        return f"last written {format_time(until)}, and without what was written elsewhere"
+    return f"without what was written since {format_time(until)}"
 
 
 def describe_data(key: str) -> str:

@@ -17,7 +17,7 @@ from overweave.remote.steps import Plan, Stage, make_plan
 
 from .copies import Copy, State, find_copies
 from .memory import recall_places
-from .steps import RemoveCopy
+from .steps import ForgetDisk, RemoveCopy
 
 IN_USE, LEFT_BEHIND, UNFINISHED, SET_ASIDE = "in use", "left behind", "unfinished", "set aside"
 MISSING, UNKNOWN, UNUSED = "missing", "unknown", "unused"
@@ -33,6 +33,7 @@ STATE_NAMES = {
     State.CHANGED: LEFT_BEHIND,
     State.FOREIGN: UNUSED,
 }
+LAST_TRACE = "it is a part of data that was given up since, and may be the best that is left of that"
 ONLY_COPY = "the data in use was not copied from it"
 
 
@@ -41,6 +42,7 @@ class Extent(NamedTuple):
 
     - ``fingerprints``: of the copy, unless it is needed, and of the ``asides``.
     - ``lineage``: as in `CopyDetails`.
+    - ``generation``: that of the ``unfinished`` copy.
     - ``left_by``: the host's other projects that have recorded the place.
     - ``is_external``: it is a volume that was not made for this project.
     """
@@ -53,6 +55,7 @@ class Extent(NamedTuple):
     lineage: Sequence[str] = ()
     left_by: Sequence[str] = ()
     is_external: bool = False
+    generation: int = 0
 
 
 class Verdict(NamedTuple):
@@ -65,7 +68,8 @@ class Verdict(NamedTuple):
 
 class DataRow(NamedTuple):
     """One copy on one host. ``kept_because`` is "" if it is outdated, and nothing speaks against removing
-    it. ``can_be_discarded`` is that of a `Verdict`."""
+    it. ``can_be_discarded`` is that of a `Verdict`. ``loss`` and ``current_until`` are as in `DataState`;
+    the latter is None if it is unknown."""
 
     project: str
     services: Sequence[str]
@@ -77,6 +81,8 @@ class DataRow(NamedTuple):
     kept_because: str
     can_be_discarded: bool
     fingerprint: str
+    loss: str = ""
+    current_until: float | None = None
 
     @property
     def address(self) -> str:
@@ -114,8 +120,15 @@ def list_data(session: Session, project: str, surveyed: States) -> list[DataRow]
             for path, size, state, verdict in _list_paths(key, place, copy, extent, lineage):
                 reason, can_be_discarded = Verdict(doubt) if doubt and state in OUTDATED_STATES else verdict
                 found = path, size, state, reason, can_be_discarded, extent.fingerprints.get(path, "")
-                rows.append(DataRow(project, services, key, copy.host, *found))
+                loss, until = copy.data.loss if state == MISSING else "", _find_date(copy, path, state)
+                rows.append(DataRow(project, services, key, copy.host, *found, loss, until))
     return sorted(rows, key=lambda row: (row.services, row.key, row.state != IN_USE))
+
+
+def _find_date(copy: Copy, path: str, state: str) -> float | None:
+    if path == copy.data.path:
+        return (copy.data.current_until or None) if state in (*OUTDATED_STATES, UNUSED) else None
+    return (copy.data.unfinished_until or None) if state == UNFINISHED else None
 
 
 def _find_doubt(place: DataPlace, states: Sequence[State]) -> str:
@@ -141,7 +154,9 @@ def _list_paths(
         lives_on = copy.data.checksum in lineage or copy.data.is_shared
         state = ONLY if state == LEFT_BEHIND and not lives_on else state
         yield copy.data.path, extent.size if copy.data.exists else None, state, verdict
-    yield from ((path, size, UNFINISHED, Verdict()) for path, size in extent.unfinished.items())
+    is_last_trace = copy.data.unfinished and extent.generation != place.get("generation", 0)
+    for path, size in extent.unfinished.items():
+        yield path, size, UNFINISHED, Verdict(LAST_TRACE, True) if is_last_trace else Verdict()
     for path, size in extent.asides.items():
         # Renaming has kept its fingerprint.
         if extent.fingerprints[path] in lineage:
@@ -179,6 +194,16 @@ def discard_copies(rows: Sequence[DataRow], addresses: Collection[str]) -> list[
         for row in (row for row in named if row.kept_because and not row.can_be_discarded):
             raise Refused(f"{address} can't be discarded: {row.kept_because}", hint="see `overweave data`")
     return [row._replace(kept_because="") if row.address in addresses else row for row in rows]
+
+
+def plan_forgetting(projects: Mapping[str, States], host: str, point: str) -> Plan:
+    """Return the plan that gives up a disk of a host, for all projects that have recorded it."""
+    steps = (
+        ForgetDisk(host, "you have said that it is gone", RemoteProject(name), point)
+        for name, states in projects.items()
+        if any(details.get("mount_point") == point for details in states[host].record["details"].values())
+    )
+    return make_plan(Stage("disks", tuple(steps)))
 
 
 def plan_pruning(rows: Sequence[DataRow]) -> Plan:

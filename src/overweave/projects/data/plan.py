@@ -12,12 +12,12 @@ from overweave.core.errors import Refused, raise_refusals
 from overweave.projects.reading.model import Bundle, Storage
 from overweave.projects.survey.facts import States
 
-from .cases import Case, CaseFinder, Namesake
+from .cases import FOUND_BY_STATE, Case, CaseFinder, Namesake
 from .choices import Choices
-from .copies import WIPED, State, describe_data, find_copies
+from .copies import WIPED, State, describe_data, describe_gap, find_copies
 from .memory import Places, drop_mounts, recall_places, settle_change
 from .refusals import make_refusals
-from .rules import Action, Situation
+from .rules import Action, Found, Situation
 from .views import Outlook
 
 
@@ -93,8 +93,7 @@ def plan_data(
     for case in finder.list_cases():
         is_settled = removes_orphans and case.situation is Situation.RENAMED_SERVICE
         # A move stops the service. What is empty and read-only will still be empty then.
-        is_idle = case.situation is Situation.FINE and not finder.storage[case.key].is_writable
-        answers = () if is_idle else choices.list_answers(case.services)
+        answers = () if case.is_idle else choices.list_answers(case.services)
         decisions.append((case, {} if is_settled else case.decide(answers)))
     refused = (case for case, actions in decisions if actions is None)
     groups = (
@@ -114,6 +113,7 @@ def plan_data(
             *finder.list_kept_holders(case.key, case.services),
         ]
         _remember_case(plan, case, bundle, wanted)
+        _count_generation(plan, case, actions or {})
     _settle_places(plan, states)
     _name_anonymous_volumes(plan, bundle, states, hosts)
     return plan
@@ -128,7 +128,7 @@ def _list_conflicts(states: States, choices: Choices) -> Iterator[Refused]:
                     f"else there",
                     host=host,
                     hint="use the files and variables that it was started with; "
-                    f"`--start-empty {choices.qualify(service)}` starts it without that data",
+                    f"`--start-empty {choices.qualify(service)}` starts it without all that {source} has",
                 )
 
 
@@ -141,12 +141,17 @@ def _add_actions(
         is_move, is_lost = action in (Action.COPY, Action.FINISH), copy.state is State.LOST
         if is_move:
             _add_move(plan, case, bundle, is_there=action is Action.FINISH)
-        elif action is not Action.START or is_lost:
+        elif action is not Action.START or is_lost or (copy.data.has_leftovers and not case.is_idle):
             plan.renewals.append(Renewal(copy.host, case.key, sets_aside=action is not Action.TAKE))
         elif any(holder.state is State.VALID for holder in case.holders) and not copy.data.users:
             plan.notes.append(
                 f"{describe_data(case.source_key)} of {', '.join(case.services)} has data on "
                 f"{', '.join(holder.host for holder in case.holders)}, which {copy.host} does not get"
+            )
+        if action is Action.TAKE and copy.state in FOUND_BY_STATE and case.describe(copy) is not Found.SAME:
+            plan.notes.append(
+                f"{', '.join(case.services)} goes on with the old copy of {describe_data(case.key)} on "
+                f"{copy.host}, {describe_gap(copy)}"
             )
         if is_move or is_lost or action is Action.SET_ASIDE:
             plan.replaced |= here | {(copy.host, user.service) for user in copy.data.users}
@@ -195,6 +200,14 @@ def _remember_case(plan: DataPlan, case: Case, bundle: Bundle, wanted: list[str]
         place["next"] = sorted(wanted)
     else:
         settle_change(plan.places, case.key, wanted)
+
+
+def _count_generation(plan: DataPlan, case: Case, actions: Mapping[str, Action]) -> None:
+    """Remember that services go on without their valid copy."""
+    keeps_data = case.situation in (Situation.FINE, Situation.SECOND_HOST, Situation.OTHER_PROJECT)
+    if actions and not keeps_data and {*actions.values()}.isdisjoint((Action.COPY, Action.FINISH)):
+        place = plan.places[case.key]
+        place["generation"] = place.get("generation", 0) + 1
 
 
 def _settle_places(plan: DataPlan, states: States) -> None:

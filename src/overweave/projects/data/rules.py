@@ -17,7 +17,7 @@ class Situation(Enum):
     STAYS_BEHIND = "changes its host"
     RENAMED = "mounts another volume or folder in place of its own"
     SECOND_HOST = "gets a further host"
-    LOST = "has lost its data, or the disk with it is not mounted"
+    LOST = "has lost its data, or a new mount hides it"
     AWAY = "has its data on a host that is not named"
     OUTDATED = "has only an outdated copy"
     OTHER_PROJECT = "is in a new project, and one with another name looks the same"

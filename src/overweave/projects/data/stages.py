@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import (
@@ -18,7 +19,8 @@ from overweave.remote.steps import Stage, Step
 
 from .copying import CatchUp, CopyAhead, CopyData, MoveStep
 from .plan import DataPlan, Move
-from .steps import CheckRoom, RenewPlace
+from .room import Landing
+from .steps import CheckRoom, ClearWay, RenewPlace
 from .transfers import Convoy
 
 WHY = "its data moves"
@@ -58,17 +60,32 @@ class MovePlanner:
     states: States
     data: DataPlan
     convoy: Convoy
+    landings: Mapping[Move, Landing]
 
     def plan_room_checks(self) -> Iterator[Step]:
         for target, moves in group_by_key((move.target, move) for move in self._list_copied()).items():
-            sizes = {move.key: self.convoy.get_transfer(move).size for move in moves}
+            sizes = {move.key: self._get_landing(move).growth for move in moves}
             why = "a full disk would leave the service stopped"
             yield CheckRoom(target, why, self.bundle.remote, sizes, self.states[target].paths)
 
-    def plan_first_copies(self) -> Stage:
-        return Stage(
+    def plan_first_copies(self) -> Iterator[Stage]:
+        yield Stage("room", tuple(self._clear_ways()))
+        yield Stage(
             "copy", self._make_steps(CopyAhead, "its service stops only for the rest", self._list_early())
         )
+
+    def _get_landing(self, move: Move) -> Landing:
+        return self.landings.get(move) or Landing(self.convoy.get_transfer(move).size)
+
+    def _clear_ways(self) -> Iterator[Step]:
+        for move in self._list_copied():
+            if (landing := self._get_landing(move)).needs_preparation:
+                why = (
+                    "the data in use was copied from it"
+                    if landing.base
+                    else "no copy may replace a better one"
+                )
+                yield from self._make_steps(partial(ClearWay, landing=landing), why, [move])
 
     def plan_stages(
         self, stopping: Mapping[str, Sequence[str]], exclude_services: Callable[[str, Collection[str]], Step]
@@ -102,7 +119,7 @@ class MovePlanner:
     def _list_early(self) -> list[Move]:
         return [move for move in self._list_copied() if not self.convoy.get_transfer(move).without_rsync]
 
-    def _make_steps(self, kind: type[MoveStep], why: str, moves: Sequence[Move]) -> tuple[Step, ...]:
+    def _make_steps(self, kind: Callable[..., MoveStep], why: str, moves: Sequence[Move]) -> tuple[Step, ...]:
         return tuple(
             kind(
                 move.target,

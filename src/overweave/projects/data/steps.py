@@ -8,12 +8,14 @@ from copy import deepcopy
 from dataclasses import field
 from pathlib import Path
 
+from overweave.agent.data.disks import forget_disk
+from overweave.agent.data.room import clear_way, require_room
 from overweave.agent.model.data_keys import (
     parse_key,
 )
 from overweave.agent.model.placement import OWN, Placement, RecordFields, is_anonymous
 from overweave.agent.project.copies import remove_copy
-from overweave.agent.project.data import leave_data, renew_place, require_room
+from overweave.agent.project.data import leave_data, renew_place
 from overweave.agent.project.frames import ANSWER, NEED
 from overweave.agent.project.records import update_record
 from overweave.agent.project.restore import restore_backup
@@ -24,12 +26,14 @@ from overweave.projects.survey.facts import survey_host
 from overweave.remote.steps.context import StepContext
 
 from .copies import describe_data
+from .copying import MoveStep
 from .memory import make_place
+from .room import Landing
 
 
 @frozen
 class CheckRoom(ProjectStep):
-    """``sizes`` has the bytes that arrive, by key, and ``paths`` are the host's `HostState.paths`."""
+    """``sizes`` has the `Landing.growth` by key, and ``paths`` are the host's `HostState.paths`."""
 
     sizes: Mapping[str, int]
     paths: RecordFields
@@ -40,6 +44,43 @@ class CheckRoom(ProjectStep):
     def run(self, context: StepContext) -> None:
         with explain_failure("nothing was stopped. Make room there; `overweave data` lists outdated copies"):
             self._call(context, require_room, sizes=dict(self.sizes), paths=self.paths)
+
+
+@frozen
+class ClearWay(MoveStep):
+    landing: Landing
+
+    def __str__(self) -> str:
+        data = describe_data(self.move.key)
+        if self.landing.base:
+            return f"make the old copy of {data} the base of the new one"
+        return f"keep any unfinished copy of the former data in {data} apart"
+
+    def run(self, context: StepContext) -> None:
+        landing, labels = self.landing, self._find_labels(context)
+        with explain_failure("nothing was stopped. Run the same command again"):
+            self._call(
+                context,
+                clear_way,
+                self.move.key,
+                labels,
+                landing.generation,
+                landing.base,
+                self.paths[self.host],
+            )
+
+
+@frozen
+class ForgetDisk(ProjectStep):
+    destructive = True
+
+    point: str
+
+    def __str__(self) -> str:
+        return f"give up the disk at {self.point} for {self.project.name}"
+
+    def run(self, context: StepContext) -> None:
+        self._call(context, forget_disk, point=self.point)
 
 
 @frozen

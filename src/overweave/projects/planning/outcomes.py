@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from shlex import quote
 from typing import NamedTuple
@@ -10,7 +9,7 @@ from typing import NamedTuple
 from overweave.agent.model.placement import Deployment, is_within
 from overweave.agent.model.shipping import CONTROL, KEEP, LEFT_OVER, REPLACE, SET_ASIDE, WRITE, list_scopes
 from overweave.core.grouping import group_by_key
-from overweave.core.wording import format_count
+from overweave.core.wording import format_count, format_time
 from overweave.projects.data.copies import describe_path
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.projects.survey.facts import States
@@ -126,5 +125,5 @@ def find_last_deployment(states: States) -> Deployment | None:
 
 def describe_other_deployer(project: str, last: Deployment | None, now: Deployment) -> Iterator[str]:
     if last and (last["who"], last["folder"]) != (now["who"], now["folder"]):
-        when = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(last["time"]))
+        when = format_time(last["time"])
         yield f"{project} was last deployed on {when} by {last['who']} from {last['folder']}"

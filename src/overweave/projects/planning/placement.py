@@ -118,8 +118,9 @@ def _require_named_hosts(
         raise Refused(
             f"service {service} is placed on {absent[0]}, which is not among these hosts",
             hint=f"name all hosts, and add `--skip-unreachable` if that one is down. If it is gone for good: "
-            f"`--place {word}=HOST` with `--start-empty {word}`, or with `--use-data {word}` once you have "
-            "restored its data there",
+            f"`--place {word}=HOST` with `--use-data {word}` once you have restored its data there (an old "
+            f"copy lacks all since the time that `overweave data` gives), or with `--start-empty {word}`, "
+            "without any of its data",
         )
 
 

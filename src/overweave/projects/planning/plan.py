@@ -15,6 +15,8 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.overlay.doctor.proxies import Located
 from overweave.projects.addresses.promises import Demand
+from overweave.projects.data.plan import Move
+from overweave.projects.data.room import Landing
 from overweave.projects.data.stages import DataStages, MovePlanner
 from overweave.projects.data.steps import RestoreBackup
 from overweave.projects.data.transfers import Convoy
@@ -78,6 +80,7 @@ class ProjectPlan:
     - ``guesses``: by service with data.
     - ``changes_data``: it does more to data than to move it.
     - ``moving``: the source and the target of each service that stops for a move.
+    - ``moves``: those of its data.
     - ``variables``, ``attachments``: the variables, and the files of secrets and configs, that change.
     - ``warnings``: why the application may not answer.
     - ``strategies``: that of each running service that is updated.
@@ -98,6 +101,7 @@ class ProjectPlan:
     notes: Sequence[str]
     containers: Sequence[Located] = field(repr=False)
     moving: Mapping[str, tuple[str, str]]
+    moves: Sequence[Move]
     files: Sequence[HostFiles]
     variables: Sequence[str]
     attachments: Sequence[str]
@@ -127,10 +131,15 @@ class ProjectPlan:
         return {name: place.hosts for name, place in self.places.items()}
 
 
-def plan_project(packer: Packer, files: Mapping[str, FileChanges], convoy: Convoy) -> ProjectPlan:
+def plan_project(
+    packer: Packer,
+    files: Mapping[str, FileChanges],
+    convoy: Convoy,
+    landings: Mapping[Move, Landing] | None = None,
+) -> ProjectPlan:
     """Plan a project, given the hosts' answers to the packer's shipments. Raises `Refused` for what would
     keep a service from starting."""
-    return _ProjectPlanner(packer.decisions, packer, files, convoy).plan_project()
+    return _ProjectPlanner(packer.decisions, packer, files, convoy, landings or {}).plan_project()
 
 
 @dataclass
@@ -139,6 +148,7 @@ class _ProjectPlanner:
     packer: Packer
     files: Mapping[str, FileChanges]
     convoy: Convoy
+    landings: Mapping[Move, Landing]
 
     def plan_project(self) -> ProjectPlan:
         decided, starts = self.decided, self._starts
@@ -165,7 +175,7 @@ class _ProjectPlanner:
             bundle=bundle,
             places=decided.places,
             # The long copy precedes all records, so that its interruption leaves nothing half done.
-            preparation=make_plan(checks, self._moves.plan_first_copies(), begin, *decided.images.stages),
+            preparation=make_plan(checks, *self._moves.plan_first_copies(), begin, *decided.images.stages),
             records=make_plan(*self._plan_records(placement)),
             data_stages=self._moves.plan_stages(decided.stopping, self._exclude_services),
             rollout=make_plan(*self._plan_rollout(placement, [*early, *stops], late), end),
@@ -178,6 +188,7 @@ class _ProjectPlanner:
             ],
             containers=foresee_containers(bundle, decided.hosts),
             moving=data.moving,
+            moves=data.moves,
             files=unusual,
             variables=find_changed_variables(bundle, states, self._starter.skips_job),
             attachments=find_changed_attachments(
@@ -229,7 +240,9 @@ class _ProjectPlanner:
 
     @cached_property
     def _moves(self) -> MovePlanner:
-        return MovePlanner(self.decided.bundle, self.decided.states, self.decided.data, self.convoy)
+        return MovePlanner(
+            self.decided.bundle, self.decided.states, self.decided.data, self.convoy, self.landings
+        )
 
     def _list_guesses(self) -> dict[str, Guess]:
         decided, guesses = self.decided, {}

@@ -49,6 +49,10 @@ class DataState(NamedTuple):
     - ``obstacle``: why it can't be copied.
     - ``is_named``: an anonymous volume that the override mounts by its name.
     - ``is_shared``: it is on a network file system.
+    - ``has_leftovers``: it is a mount point with one of our folders in it.
+    - ``missing_disk``, ``disk_setting``: see `find_missing_disk`.
+    - ``current_until``: the time up to which it has what was written, if no service runs on it; else 0.
+    - ``unfinished``: the path of a copy that is on its way there; ``unfinished_until`` is its last write.
     - ``loss``: what has happened to it since a service ran on it, if it is not there any more.
     - ``seal``, ``checksum``: see `check_seal` of the hosts' program.
     """
@@ -60,7 +64,12 @@ class DataState(NamedTuple):
     volume: str = ""
     is_named: bool = False
     is_shared: bool = False
-    is_mount_point: bool = False
+    has_leftovers: bool = False
+    missing_disk: str = ""
+    disk_setting: str = ""
+    current_until: float = 0
+    unfinished: str = ""
+    unfinished_until: float = 0
     loss: str = ""
     seal: str = ""
     checksum: str = ""

@@ -1,0 +1,27 @@
+"""Foresees whether the data that a drain takes off a host can come back."""
+
+from __future__ import annotations
+
+from overweave.agent.data.room import RoomSurvey, survey_room
+from overweave.core.errors import raise_refusals
+from overweave.overlay.session import Session
+from overweave.projects.data.copies import describe_data
+from overweave.projects.data.room import list_return_obstacles
+
+from .plan import ChangePlan
+
+
+def foresee_return(session: Session, planned: ChangePlan, host: str) -> list[str]:
+    """Raise `Refused` if the data that leaves a host might not fit in again. Return a warning for each of its
+    disks that a reboot would probably leave out."""
+    rooms: dict[str, RoomSurvey] = {}
+    for project in planned.projects:
+        if keys := [move.source_key for move in project.moves if move.source == host]:
+            found = project.bundle.remote.call(session, host, survey_room, keys, project.states[host].paths)
+            rooms |= {f"{describe_data(key)} of {project.name}": room for key, room in found.items()}
+    raise_refusals([*list_return_obstacles(host, rooms)])
+    return [
+        f"neither /etc/fstab nor a unit mounts the disk at {disk} at boot; the data comes back only once it "
+        "is mounted again"
+        for disk in sorted({room["disk"] for room in rooms.values() if not room["mounts_at_boot"]})
+    ]
