@@ -377,3 +377,11 @@ def test_inspection_ends_with_its_connection_although_the_engine_hangs(shop, mon
     assert not may_answer.is_set()
     patience.cancel()
     may_answer.set()
+
+
+def test_target_that_is_lost_before_the_handover_does_not_get_a_valid_copy(shop):
+    shop.start().interrupt("--place=db=b --move-data", "stop db")
+    shop.type("up", [shop.a, shop.c], away=["b"])
+    assert shop.list_databases() == {"c": ["row"]}
+    shop.type("up --move-data")
+    assert shop.list_databases() == {"b": ["row"]}

@@ -36,7 +36,8 @@ def recall_places(states: States, storage: Mapping[str, Storage]) -> Places:
     places = deepcopy(placement["data"])
     for key, place in places.items():
         new = (host for host in place["next"] if host not in place["hosts"])
-        if arrived := [host for host in new if _may_have_run(states.get(host), key)]:
+        is_held = _is_held_by_source(states, key, place, placement)
+        if arrived := [host for host in new if _may_have_run(states.get(host), key, is_held=is_held)]:
             staying = (
                 host
                 for host in place["hosts"]
@@ -81,11 +82,22 @@ def find_unused_copies(states: States, key: str) -> list[str]:
     return [] if is_host_path(key) else [host for host in found if key not in states[host].record["data"]]
 
 
-def _may_have_run(state: HostState | None, key: str) -> bool:
+def _is_held_by_source(states: States, key: str, place: DataPlace, placement: Placement) -> bool:
+    """Return whether a host that some data is to leave still has a container on it. A run removes that before
+    it starts one elsewhere, unless it has skipped the host."""
+    return any(
+        user.can_write and host not in placement["abandoned"].get(user.service, ())
+        for host in states.keys() & {*place["hosts"]} - {*place["next"]}
+        if states[host].get_data(key).has_data
+        for user in states[host].get_data(key).users
+    )
+
+
+def _may_have_run(state: HostState | None, key: str, *, is_held: bool) -> bool:
     """Return whether a service may have written to the copy on its new host. One that is away or was
-    reinstalled can't tell."""
+    reinstalled can't tell, but the source can if the data ``is_held`` there."""
     if not state or not state.has_record:
-        return True
+        return not is_held
     data = state.get_data(key)
     return state.record["data"].get(key) == OWN and (data.is_being_written or data.seal != UNTOUCHED)
 
