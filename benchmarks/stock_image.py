@@ -22,7 +22,7 @@ PACKAGES = (
 POSTGRESQL = "usr/lib/postgresql/15"
 PROGRAMS = (
     *(f"usr/sbin/{name}" for name in ("nginx", "haproxy", "pgbouncer", "php-fpm8.2")),
-    *(f"{POSTGRESQL}/bin/{name}" for name in ("postgres", "initdb", "psql")),
+    *(f"{POSTGRESQL}/bin/{name}" for name in ("postgres", "initdb", "psql", "pgbench")),
     *(f"{POSTGRESQL}/lib/{name}.so" for name in ("dict_snowball", "plpgsql")),
     *("usr/bin/python3", "usr/lib/php/*/pgsql.so", "usr/lib/python3*/**/*.so"),
 )
