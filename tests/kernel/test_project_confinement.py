@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from tests.debian_programs import RSYNC_VERSIONS, unpack_rsync
 from tests.kernel.project_fleet import tool
+from tests.kernel.project_fleet.checkout import write_project
 from tests.kernel.test_project_data import Shop
 from tests.kernel.test_project_moves import MOVE, VOLUME, run_until_stop
 
@@ -105,3 +106,20 @@ def test_disk_inside_the_data_moves_along(shop):
     finally:
         shop.c.do(f"umount {VOLUME}/inner")
     assert shop.b.read_files(VOLUME) == {f"{VOLUME}/row": "text", f"{VOLUME}/inner/log": "wal\n"}
+
+
+@pytest.mark.parametrize("mount", [".:/app", "./compose.yaml:/app/compose.yaml"])
+def test_compose_reads_its_files_as_they_were_shipped_although_a_container_has_changed_them(shop, mount):
+    file = "/srv/overweave/shop/compose.yaml"
+    write_project(shop.folder, others={"app": {"image": "web", "volumes": [mount]}})
+    shop.up("--place=app=a")
+    shop.a.do(f'echo "# a container\'s" >> {file}')
+    (docker := shop.a.root / "run/bin/docker").rename(real := docker.with_name("docker.real"))
+    docker.write_text(f'#!/bin/sh\n[ "$1" != compose ] || cat {file} >> /mnt/read\nexec docker.real "$@"\n')
+    docker.chmod(0o755)
+    try:
+        tool.run_steps(shop.hosts, tool.list_restart_steps(shop.hosts, "app"))
+    finally:
+        real.rename(docker)
+    read = shop.a.read_files("/mnt")["/mnt/read"]
+    assert ("services" in read, "a container's" in read) == (True, False)

@@ -91,3 +91,17 @@ def test_built_image_with_another_volume_is_refused_before_the_stop(hosts):
     notes.write({"compose.yaml": SERVER + service % ', volumes: ["data:/www"]' + "volumes: {data: }"})
     notes.up("--move-data", "db").ok()
     assert notes.on(3, "docker exec notes-db-1 cat /www/row") == "row\n"
+
+
+def test_container_that_mounts_the_project_cannot_give_itself_privileges(hosts):
+    site = Project(hosts, "site")
+    site.write({"compose.yaml": SERVER + "services: {web: {<<: *server, volumes: ['.:/www']}}\n"})
+    site.up(*site.place(web=2)).ok()
+    change = "sed -i 's/volumes:/privileged: true, volumes:/' /www/compose.yaml"
+    site.on(2, f"docker exec site-web-1 {change}; grep privileged compose.yaml")
+    capabilities = "grep", "CapEff", "/proc/self/status"
+    usual = site.on(2, f"docker exec site-web-1 {' '.join(capabilities)}")
+    assert usual in site.fab("run", "-T", "web", "--", *capabilities).ok().out
+    site.fab("restart", "web").ok()
+    site.up().ok()
+    assert "privileged" not in site.on(2, "cat compose.yaml")

@@ -153,6 +153,7 @@ class ProjectRecord(TypedDict):
     - ``pins``: the mounted paths that are not below ``folder``, as in an adopted project.
     - ``data``: the mark of each volume and folder, by its key; see `DataKey`.
     - ``writable``: the shipped paths that were ever mounted writable.
+    - ``exposed``: the files that Compose reads, and to which a container may write.
     - ``outdated``: the services whose files have changed since they started.
     - ``built``: by image, a digest of its sources and its ID.
     - ``bases``: by image that was built here, the `HostImage.content` of each base at that time.
@@ -172,6 +173,7 @@ class ProjectRecord(TypedDict):
     data: dict[str, str]
     details: dict[str, CopyDetails]
     writable: list[str]
+    exposed: list[str]
     started: dict[str, Started]
     outdated: list[str]
     built: dict[str, list[str]]
@@ -258,6 +260,7 @@ def make_empty_record() -> ProjectRecord:
         data={},
         details={},
         writable=[],
+        exposed=[],
         started={},
         outdated=[],
         built={},

@@ -33,20 +33,19 @@ def attach_docker(
         lines = "".join(f"{name}={value}\n" for name, value in variables.items())
         os.write(file := os.memfd_create("variables"), os.fsencode(lines))
         words.insert(1, f"--env-file=/proc/{os.getpid()}/fd/{file}")
-    return attach_program(words, size)
+    return attach_program(["docker", *words], size)
 
 
 def attach_program(
     words: list[str], size: list[int] | None, folder: str = "/", environment: dict[str, str] | None = None
 ) -> int:
-    """Pass the tool's input to `docker` and its output back, and return its exit code. Raises `OSError` or
+    """Pass the tool's input to a program and its output back, and return its exit code. Raises `OSError` or
     `EOFError` if the tool goes."""
     terminal, inner = os.openpty() if size else (0, PIPE)
     if size:
         _resize_terminal(terminal, size)
     with start_program(
         "",
-        "docker",
         *words,
         folder=folder,
         variables=environment,

@@ -11,11 +11,12 @@ import re
 import tempfile
 from typing import Any
 
+from overweave.agent.model.placement import ROOT
 from overweave.agent.model.secret_values import pick_container_secrets
 
 from .container_files import Unreadable, read_container_files
 from .frames import Failure
-from .project import run_program
+from .project import HostProject, run_program
 from .state import get_label
 
 MAX_FILE_BYTES = 1 << 20
@@ -87,8 +88,12 @@ def _find_declared_secrets(folder: str, service: str) -> dict[str, str]:
 
 def _resolve_project(folder: str, *options: str) -> Any:
     """Return a project as Compose resolves it. Each dollar in it is doubled."""
-    command = ("docker", "compose", *options, "config", "--format=json")
-    return json.loads(run_program("Compose refuses the project", *command, folder=folder))
+    words = (*options, "config", "--format=json")
+    if folder.startswith(f"{ROOT}/"):
+        project = HostProject(os.path.relpath(folder, ROOT).split("/")[0])
+        if project.record["folder"] == folder:
+            return json.loads(project.run_compose("Compose refuses the project", *words))
+    return json.loads(run_program("Compose refuses the project", "docker", "compose", *words, folder=folder))
 
 
 def _read_small_file(path: str) -> str:

@@ -38,13 +38,8 @@ def _run_verb(project: HostProject, service: str, ids: list[str], *, restarts: b
     if service in json.loads(project.render_files()).get("services", ()):
         # Unlike Docker, Compose runs the service's hooks.
         with override_services(project, {service: [f"{key}: !reset null" for key in TIES]}) as variables:
-            command = ("docker", "compose", verb, *["--no-deps"] * restarts, "--", service)
-            run_program(
-                f"Compose can't {verb} {service}",
-                *command,
-                folder=project.compose_folder,
-                variables=variables,
-            )
+            command = (verb, *["--no-deps"] * restarts, "--", service)
+            project.run_compose(f"Compose can't {verb} {service}", *command, variables=variables)
     else:
         run_program(f"Docker can't {verb} {service}", "docker", verb, *ids)
 

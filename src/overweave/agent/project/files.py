@@ -46,10 +46,12 @@ from overweave.agent.model.shipping import (
     list_writable,
 )
 
+from .exposed_files import ChangedFile, list_exposed
 from .file_actions import choose_actions, describe_circumstances, enter_parent, examine_file
 from .frames import NEED, NOTE, Failure, read_chunks, send_frame
 from .origins import WRITTEN, choose_aside_name, has_own_data, is_of_earlier_release, read_signature
 from .project import HostProject, get_docker_group, run_program
+from .saved_contents import ContentStore
 from .state import list_entries
 
 if TYPE_CHECKING:
@@ -254,6 +256,7 @@ def copy_files(
     """Update the files of the scopes in ``only``. ``users`` has the services that mount each scope."""
     files = decode_wanted_files(rows)
     project.record["writable"] = writable = sorted({*project.record["writable"], *list_writable(scopes)})
+    project.record["exposed"] = list_exposed(scopes, writable, users)
     actions = {
         path: action
         for path, action in choose_actions(
@@ -273,6 +276,18 @@ def copy_files(
         # After a power loss, an empty file would count as a container's.
         run_program("", "sync", "-f", *only)
         project.save_manifest()
+    _keep_exposed_files(project)
+
+
+def _keep_exposed_files(project: HostProject) -> None:
+    """Save Compose's files before a container that mounts them starts. Some write to their .env at once."""
+    # A later request of this run may bring some of them.
+    with contextlib.suppress(ChangedFile):
+        if contents := project.read_exposed_files():
+            store = ContentStore(project)
+            for content in contents.values():
+                store.add_chunks([content])
+            store.commit()
 
 
 def delete_unused_files(

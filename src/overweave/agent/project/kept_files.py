@@ -19,7 +19,7 @@ from overweave.agent.model.shipping import (
 from .frames import NEED, Failure, read_chunks, send_frame
 from .origins import read_signature
 from .project import HostProject
-from .saved_contents import ContentStore, locate_contents
+from .saved_contents import ContentStore
 from .snapshots import read_snapshot, relate_path, write_snapshot
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ def receive_snapshot(
 
 def inspect_releases(project: HostProject, numbers: Sequence[int], contents: Sequence[str]) -> KeptReleases:
     """Return those of the snapshots and of the images with these contents that the host has."""
-    store, intact, snapshots = locate_contents(project), set(), []
+    store, intact, snapshots = project.contents_folder, set(), []
     with contextlib.suppress(FileNotFoundError):
         intact = {name for name in os.listdir(store) if read_signature(f"{store}/{name}") == name}
     for number in numbers:

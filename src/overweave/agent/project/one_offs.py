@@ -55,7 +55,6 @@ def run_service(
     passed = [f"--env={name}" if name in hidden else f"--env={name}={variables[name]}" for name in variables]
     container = f"{project.name}-{service}-run-{os.urandom(6).hex()}"
     words = [
-        "compose",
         "run",
         "--rm",
         "--no-deps",
@@ -68,6 +67,7 @@ def run_service(
         if image:
             lines = [f"image: {json.dumps(image)}", "pull_policy: never"]
             hidden.update(stack.enter_context(override_services(project, {service: lines})))
+        words[:0] = stack.enter_context(project.prepare_compose())
         try:
             return attach_program([*words, "--", service, *command], size, project.compose_folder, hidden)
         except BaseException:

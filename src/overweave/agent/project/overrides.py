@@ -34,9 +34,9 @@ def override_services(project: HostProject, changes: Mapping[str, Sequence[str]]
 def _read_file_list(project: HostProject) -> str:
     """Return the project's COMPOSE_FILE."""
     path = f"{project.record['folder']}/.env"
-    with contextlib.suppress(FileNotFoundError), open(
-        path, encoding="utf-8", errors="surrogateescape"
-    ) as file:
-        if match := FILE_LIST.search(file.read()):
-            return re.sub(r"\\(.)", r"\1", match[1])
+    if (content := project.read_exposed_files().get(path)) is None:
+        with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
+            content = file.read()
+    if match := FILE_LIST.search((content or b"").decode(errors="surrogateescape")):
+        return re.sub(r"\\(.)", r"\1", match[1])
     raise Failure(f"{path} does not list the Compose files of {project.name}", "", "`overweave up` writes it")

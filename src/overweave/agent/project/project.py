@@ -33,6 +33,7 @@ from overweave.agent.model.shipping import (
 from overweave.agent.runtime.engine import SOCKET, EngineClient
 from overweave.agent.runtime.serving import read_passes
 
+from .exposed_files import ChangedFile, cover_files, read_shipped_file
 from .frames import BUSY, CHUNK_BYTES, DATA, END, Failure, read_chunks, send_frame
 from .state import get_label, list_entries, read_record
 
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
 
 ENGINE_SECONDS = 120
 OUTPUT_LINES = 15
+CONTENTS_FOLDER = "files"
 ENVIRONMENT = {
     # A relative entry could lead into a container's data. Credential helpers are often in the last, and sudo
     # on RHEL leaves it out.
@@ -87,6 +89,8 @@ class HostProject:
     def __init__(self, name: str, engine: EngineClient | None = None) -> None:
         self.name = name
         self.engine = engine or ProjectEngine(ENGINE_SECONDS)
+        self.releases_folder = f"{STATE_FOLDER}/{name}.releases"
+        self.contents_folder = f"{self.releases_folder}/{CONTENTS_FOLDER}"
         try:
             self.record = read_record(name) or make_empty_record()
         except ValueError as e:
@@ -124,20 +128,37 @@ class HostProject:
     @property
     def compose_folder(self) -> str:
         """Where Compose is to run. Without files, it goes by the containers' labels."""
-        return (
-            self.record["folder"]
-            if os.path.isfile(f"{self.record['folder']}/.env") and self.manifest
-            else "/"
-        )
+        variables = f"{self.record['folder']}/.env"
+        is_exposed = variables in self.record["exposed"] and variables in self.manifest
+        return self.record["folder"] if self.manifest and (is_exposed or os.path.isfile(variables)) else "/"
 
     def render_files(self) -> str:
         """Return this host's part of the project as Compose resolves it, in JSON."""
-        if self.compose_folder == "/":
-            return "{}"
-        command = ("docker", "compose", "config", "--format=json")
-        return run_program(
-            "Compose refuses the files that the host has", *command, folder=self.compose_folder
-        )
+        if self.compose_folder != "/":
+            with contextlib.suppress(ChangedFile):
+                return self.run_compose(
+                    "Compose refuses the files that the host has", "config", "--format=json"
+                )
+        return "{}"
+
+    def read_exposed_files(self) -> dict[str, bytes]:
+        """Return those of Compose's files to which a container can write, as they were shipped."""
+        return {
+            path: read_shipped_file(path, self.manifest[path].signature, self.contents_folder)
+            for path in self.record["exposed"]
+            if path in self.manifest and is_within(path, f"{ROOT}/{self.name}")
+        }
+
+    @contextlib.contextmanager
+    def prepare_compose(self) -> Iterator[tuple[str, ...]]:
+        """Yield the words that run Compose, such that it reads nothing that a container has changed."""
+        with cover_files(f"{ROOT}/{self.name}", self.read_exposed_files()) as words:
+            yield (*words, "docker", "compose")
+
+    def run_compose(self, what: str, *words: str, variables: Mapping[str, str] | None = None) -> str:
+        """Run Compose in the project's folder, as `run_program` does."""
+        with self.prepare_compose() as compose:
+            return run_program(what, *compose, *words, folder=self.record["folder"], variables=variables)
 
     @functools.cached_property
     def bound_volumes(self) -> dict[str, str]:

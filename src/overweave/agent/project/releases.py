@@ -28,7 +28,6 @@ from overweave.agent.model.releases import (
 )
 
 from .project import HostProject, run_program
-from .saved_contents import locate_releases
 from .snapshots import prune_snapshots
 from .state import list_entries, read_records
 
@@ -70,7 +69,7 @@ def remove_releases(project: HostProject) -> None:
     """Forget all releases. As in Compose, the images stay under their own names."""
     record = project.record
     record["history"] = make_empty_history()
-    shutil.rmtree(locate_releases(project), ignore_errors=True)
+    shutil.rmtree(project.releases_folder, ignore_errors=True)
     named = (*record["own_images"].values(), *record["pulled_images"].values())
     _prune_images(project, set(), {name for names in named for name in names})
 

@@ -97,14 +97,10 @@ def _add_failed_start(failure: Failure, start: Failure) -> Failure:
 
 def _start_isolated(project: HostProject, service: str, *settings: str) -> str:
     """Start one container of a service, with these further lines of YAML, and return its ID."""
-    command = ("docker", "compose", "up", "--no-build", "--pull=never", "--no-deps", "--detach")
+    command = ("up", "--no-build", "--pull=never", "--no-deps", "--detach")
     with override_services(project, {service: (*ISOLATION, *settings)}) as variables:
-        run_program(
-            f"Compose can't start {service}",
-            *(*command, f"--scale={service}=1", "--", service),
-            folder=project.record["folder"],
-            variables=variables,
-        )
+        words = (*command, f"--scale={service}=1", "--", service)
+        project.run_compose(f"Compose can't start {service}", *words, variables=variables)
     (container_id,) = (str(entry["Id"]) for entry in project.list_entries([service]))
     return container_id
 

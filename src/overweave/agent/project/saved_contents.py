@@ -11,8 +11,6 @@ import hashlib
 import os
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.placement import STATE_FOLDER
-
 from .frames import CHUNK_BYTES, NOTE, send_frame
 from .origins import read_signature
 from .project import HostProject, run_program
@@ -21,23 +19,15 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 FICLONE = 0x40049409
-CONTENTS_FOLDER, NO_LINKS_MARK = "files", "no-links"
-"""Both are in the folder of releases. The mark says that `replace_links` has done its work."""
-
-
-def locate_releases(project: HostProject) -> str:
-    return f"{STATE_FOLDER}/{project.name}.releases"
-
-
-def locate_contents(project: HostProject) -> str:
-    return f"{locate_releases(project)}/{CONTENTS_FOLDER}"
+NO_LINKS_MARK = "no-links"
+"""It is in the folder of releases, and says that `replace_links` has done its work."""
 
 
 class ContentStore:
     """Adds contents. They get their names in `commit`, so that a power loss leaves no empty one behind."""
 
     def __init__(self, project: HostProject) -> None:
-        self._folder = locate_contents(project)
+        self._folder = project.contents_folder
         if not os.path.isdir(self._folder):
             os.makedirs(self._folder, 0o700)
             _mark_no_links(project)
@@ -97,8 +87,8 @@ def _copy_file(path: str, target: str) -> str:
 def replace_links(project: HostProject) -> None:
     """Replace the hard links to shipped files, which earlier builds have saved, by copies. A content that
     was changed through its link is removed, so that it counts as missing, and can be saved again."""
-    folder = locate_contents(project)
-    if not os.path.isdir(folder) or os.path.exists(f"{locate_releases(project)}/{NO_LINKS_MARK}"):
+    folder = project.contents_folder
+    if not os.path.isdir(folder) or os.path.exists(f"{project.releases_folder}/{NO_LINKS_MARK}"):
         return
     store, is_complete = ContentStore(project), True
     # The others are unfinished copies.
@@ -120,4 +110,4 @@ def replace_links(project: HostProject) -> None:
 
 def _mark_no_links(project: HostProject) -> None:
     with contextlib.suppress(OSError):
-        os.close(os.open(f"{locate_releases(project)}/{NO_LINKS_MARK}", os.O_CREAT | os.O_WRONLY, 0o600))
+        os.close(os.open(f"{project.releases_folder}/{NO_LINKS_MARK}", os.O_CREAT | os.O_WRONLY, 0o600))

@@ -22,6 +22,7 @@ from overweave.agent.model.placement import (
 )
 from overweave.agent.runtime.serving import hide_containers
 
+from .exposed_files import ChangedFile
 from .files import delete_unused_files
 from .frames import NOTE, send_frame
 from .inspection import digest_inputs
@@ -124,7 +125,8 @@ def stop_services(project: HostProject, services: Sequence[str]) -> None:
     """Stop the services' containers. Compose does that where it can, and runs `pre_stop`."""
     used, in_use = list_used_keys(project, services), list_used_keys(project, services, running=True)
     if os.path.isdir(project.record["folder"]):
-        run_program("", "docker", "compose", "stop", "--", *services, folder=project.record["folder"])
+        with contextlib.suppress(ChangedFile):
+            project.run_compose("", "stop", "--", *services)
     if ids := [entry["Id"] for entry in project.list_entries(services)]:
         run_program("the containers can't be stopped", "docker", "stop", *ids)
     # Also of a project that was started by hand: nothing else leads to the anonymous volumes of a removed

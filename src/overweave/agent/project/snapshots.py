@@ -27,8 +27,8 @@ from overweave.agent.model.shipping import (
 from .file_actions import enter_parent
 from .frames import CHUNK_BYTES, DATA, END, NOTE, send_frame
 from .origins import read_signature
-from .project import HostProject, write_durably
-from .saved_contents import CONTENTS_FOLDER, NO_LINKS_MARK, ContentStore, locate_contents, locate_releases
+from .project import CONTENTS_FOLDER, HostProject, write_durably
+from .saved_contents import NO_LINKS_MARK, ContentStore
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Container, Mapping, Sequence
@@ -66,7 +66,7 @@ def write_snapshot(
     """Save the list of files whose contents are stored, and describe the services that have been started."""
     started = project.record["started"]
     snapshot = Snapshot(folder=project.record["folder"], services=sorted(services), files={**files})
-    write_durably(f"{locate_releases(project)}/{number}.json", snapshot)
+    write_durably(f"{project.releases_folder}/{number}.json", snapshot)
     return {
         name: _describe_version(project, name, images) for name, images in services.items() if name in started
     }
@@ -137,7 +137,7 @@ def _describe_version(project: HostProject, service: str, images: Sequence[str])
 def read_snapshot(project: HostProject, number: int) -> Snapshot | None:
     """Return a snapshot's list; None if the host has none of that number."""
     with contextlib.suppress(FileNotFoundError), open(
-        f"{locate_releases(project)}/{number}.json", "rb"
+        f"{project.releases_folder}/{number}.json", "rb"
     ) as file:
         snapshot: Snapshot = json.load(file)
         return snapshot
@@ -147,7 +147,7 @@ def read_snapshot(project: HostProject, number: int) -> Snapshot | None:
 def send_saved_files(project: HostProject, signatures: Sequence[str]) -> None:
     """Stream each content with an end mark. The tool checks it against its digest."""
     for signature in signatures:
-        path = f"{locate_contents(project)}/{os.path.basename(signature)}"
+        path = f"{project.contents_folder}/{os.path.basename(signature)}"
         with contextlib.suppress(FileNotFoundError), open(
             os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb"
         ) as file:
@@ -158,7 +158,7 @@ def send_saved_files(project: HostProject, signatures: Sequence[str]) -> None:
 
 def prune_snapshots(project: HostProject, kept: Collection[int]) -> None:
     """Remove the other snapshots, and the contents that only they have."""
-    if not os.path.isdir(folder := locate_releases(project)):
+    if not os.path.isdir(folder := project.releases_folder):
         return
     for name in {*os.listdir(folder)} - {
         CONTENTS_FOLDER,
@@ -168,5 +168,7 @@ def prune_snapshots(project: HostProject, kept: Collection[int]) -> None:
         os.unlink(f"{folder}/{name}")
     snapshots = filter(None, (read_snapshot(project, number) for number in kept))
     needed = {file.signature for snapshot in snapshots for file in list_saved_files(snapshot).values()}
-    for name in {*os.listdir(locate_contents(project))} - needed:
-        os.unlink(f"{locate_contents(project)}/{name}")
+    exposed = project.manifest.keys() & project.record["exposed"]
+    needed.update(project.manifest[path].signature for path in exposed)
+    for name in {*os.listdir(project.contents_folder)} - needed:
+        os.unlink(f"{project.contents_folder}/{name}")

@@ -11,7 +11,7 @@ from overweave.agent.runtime.serving import hide_containers, read_passes
 
 from .frames import Failure
 from .overrides import override_services
-from .project import HostProject, run_program
+from .project import HostProject
 from .state import STOPPED, get_label, get_name
 
 if TYPE_CHECKING:
@@ -33,17 +33,9 @@ class Starter:
     ) -> None:
         """Run `docker compose up` for some services, if there are any. Raises `Failure`."""
         if words := sorted(names):
-            command = (
-                "docker",
-                "compose",
-                "up",
-                "--no-build",
-                "--pull=never",
-                *["--no-deps"] * self._no_deps,
-            )
+            command = ("up", "--no-build", "--pull=never", *["--no-deps"] * self._no_deps, *options)
             failure = f"Compose can't start {', '.join(words)}"
-            folder = self._project.record["folder"]
-            run_program(failure, *command, *options, "--", *words, folder=folder, variables=variables)
+            self._project.run_compose(failure, *command, "--", *words, variables=variables)
 
     def start_created(self, names: Collection[str], *options: str) -> None:
         """Start the services' containers as they are. An address that can't be had keeps none from that."""
@@ -113,12 +105,9 @@ class Starter:
 
     def restart_services(self, names: Collection[str]) -> None:
         """Stop services, and start them with their present settings."""
-        folder = self._project.record["folder"]
 
         def stop() -> None:
-            run_program(
-                "the containers can't be stopped", "docker", "compose", "stop", "--", *names, folder=folder
-            )
+            self._project.run_compose("the containers can't be stopped", "stop", "--", *names)
 
         def is_stopped(name: str) -> bool:
             return all(entry["State"] in STOPPED for entry in self._project.list_entries([name]))
