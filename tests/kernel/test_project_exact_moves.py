@@ -117,7 +117,8 @@ def test_random_edits_arrive_at_the_first_try_there_and_back(shop, one, other):
 
 @pytest.mark.parametrize(("one", "other"), [*PAIRS, ("current", "none")])
 def test_attributes_and_acls_arrive_as_they_are_at_the_stop(shop, one, other):
-    shop.start().c.do(f"cd {VOLUME}; mkdir folder; touch folder/plain folder/old masked program; ln row link")
+    shop.start().c.do(f"""cd {VOLUME}; mkdir folder; ln row link
+        touch folder/plain folder/old masked program system.sql""")
     install_rsync(shop.c, one)
     install_rsync(shop.b, other)
     top = shop.c.engine.locate(VOLUME)

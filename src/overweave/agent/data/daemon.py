@@ -17,6 +17,8 @@ from overweave.agent.model.placement import is_within
 from overweave.agent.project.data import split_path
 from overweave.agent.project.project import start_program
 
+from .checksums import ACLS, HOST_ATTRIBUTES, SELINUX_LABEL
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -33,6 +35,7 @@ use chroot = yes
 numeric ids = yes
 uid = 0
 gid = 0
+filter = %FILTER%
 """
 # With nodev, a device that a container swaps for a file can't be read. An inner mount may be covered by
 # another, and then can't be named. The client shows a first line that is no greeting.
@@ -52,18 +55,31 @@ exec rsync --server --daemon "--config=$ROOT/config" .
 """
 
 
+def list_attribute_rules(modifiers: str, *, keeps_labels: bool) -> list[str]:
+    """Return the filter rules by which rsync copies the extended attributes that are data."""
+    kept = (ACLS, SELINUX_LABEL) if keeps_labels else (ACLS,)
+    return [*(f"+{modifiers} {name}" for name in kept), *(f"-{modifiers} {name}" for name in HOST_ATTRIBUTES)]
+
+
 @contextlib.contextmanager
 def start_daemon(path: str) -> Iterator[Any]:
     """Yield a read-only daemon that serves a folder or a file on its standard streams. Only it sees its
     mounts, so they end with it."""
     inner = [m.point[len(path) :] for m in list_mounts() if m.point != path and is_within(m.point, path)]
     root = tempfile.mkdtemp(dir="/run", prefix="overweave-")
-    view = os.path.normpath(f"{root}/{FOLDER}/{split_path(path)[1]}")
+    variables = {
+        "ROOT": root,
+        "CONFIG": CONFIG,
+        "FILTER": " ".join(list_attribute_rules("x", keeps_labels=True)),
+        "FOLDER": FOLDER,
+        "SOURCE": path,
+        "VIEW": os.path.normpath(f"{root}/{FOLDER}/{split_path(path)[1]}"),
+    }
     try:
         with start_program(
             "",
             *("unshare", "--mount", "--propagation=slave", "sh", "-c", SCRIPT, "sh", *inner),
-            variables={"ROOT": root, "CONFIG": CONFIG, "FOLDER": FOLDER, "SOURCE": path, "VIEW": view},
+            variables=variables,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         ) as process:

@@ -22,8 +22,7 @@ from overweave.agent.project.origins import walk_paths
 from overweave.agent.project.places import locate_data
 from overweave.agent.project.project import OUTPUT_LINES, HostProject, run_program, start_program
 
-from .checksums import ACLS, HOST_ATTRIBUTES, SELINUX_LABEL
-from .daemon import ADDRESS, start_daemon
+from .daemon import ADDRESS, list_attribute_rules, start_daemon
 from .streams import relay_streams
 
 if TYPE_CHECKING:
@@ -121,10 +120,8 @@ def _list_rules(settings: PassSettings, skipped: Sequence[str]) -> Iterator[str]
     for name in skipped:
         # A backslash escapes only in a pattern that has a wildcard.
         yield "- /" + (re.sub(r"[*?[\\]", r"\\\g<0>", name) if re.search(r"[*?[]", name) else name)
-    yield f"+x {ACLS}"
-    if settings["keeps_labels"]:
-        yield f"+x {SELINUX_LABEL}"
-    yield from (f"-x {pattern}" for pattern in HOST_ATTRIBUTES)
+    # Only for the receiver: 3.1.3 would pass them on as rules for files.
+    yield from list_attribute_rules("xr", keeps_labels=settings["keeps_labels"])
 
 
 def _judge_pass(path: str, status: int, output: str) -> None:
