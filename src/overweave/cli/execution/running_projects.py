@@ -19,6 +19,7 @@ from overweave.core.compose import ComposeSource
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
 from overweave.core.wording import join_first_items
 from overweave.inventory.compose.read import read_project_name
+from overweave.projects.releases.moves import list_present_hosts
 from overweave.projects.survey.facts import States, is_deployed, require_readable, survey_fleet
 
 COMMAND_HELP = {
@@ -121,10 +122,11 @@ def name_host(run: TaskRun, on: str) -> str:
 
 
 def list_service_rows(run: TaskRun, selection: Selection, service: str, on: str) -> list[Row]:
-    """Return a service's rows on a host, or else where it is placed."""
+    """Return a service's rows on a host, or else where it is now."""
     host, (project, states) = name_host(run, on), find_service_project(run, selection, service)
-    rows = (row for row in list_rows({project: states}) if row.service == service)
-    return [row for row in rows if (row.host == host if host else row.placed)]
+    rows = [row for row in list_rows({project: states}) if row.service == service]
+    hosts = [host] if host else list_present_hosts(states, service)
+    return [row for row in rows if (row.host in hosts if hosts else row.placed)]
 
 
 def choose_container(rows: Sequence[Row], index: int, service: str, on: str) -> Row:

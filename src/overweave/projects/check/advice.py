@@ -149,7 +149,8 @@ def advise_on_release(container: Vitals, history: History, now: float) -> str:
 def _advise_on_change(project: str, service: str, states: States) -> str:
     """Return the ways on from a service's unfinished change; "" if it has none."""
     history, word = find_history(states), quote(service)
-    advice = advise_on_unfinished(project, history, [service]) if service in history["attempts"] else ""
+    is_unfinished = service in history["attempts"]
+    advice = advise_on_unfinished(project, history, [service], states) if is_unfinished else ""
     if sources := ",".join(_list_move_sources(service, states)):
         # Format 1 has not recorded which task began it.
         by_up = (

@@ -126,7 +126,7 @@ def _find_unfinished(project: str, states: States, ignored: Ignored) -> Iterator
             UNFINISHED,
             to_safe_line(f"{change} of {', '.join(own)} in project {project} is half done", 500),
             matters="the hosts may run different versions",
-            fix=to_safe_line(advise_on_unfinished(project, history, own), 1000),
+            fix=to_safe_line(advise_on_unfinished(project, history, own, states), 1000),
         )
 
 

@@ -13,6 +13,7 @@ from overweave.overlay.session import Session
 from overweave.projects.addresses.decisions import AddressScope
 from overweave.projects.addresses.publish import publish_addresses
 from overweave.projects.releases.history import find_history
+from overweave.projects.releases.moves import list_present_hosts
 from overweave.projects.steps.services import ServiceStep, StopServices
 from overweave.projects.survey.facts import HostState, States, find_placement
 from overweave.projects.survey.remote import RemoteProject
@@ -123,9 +124,8 @@ def _choose_hosts(
     placed, chosen = find_placement(states)["services"], {}
     followers = _list_followers(states, named) if restarts else ()
     for name in _list_in_order(states, named and {*named, *followers}):
-        hosts = [
-            h for h, state in states.items() if state.list_containers(name) and h in placed.get(name, [h])
-        ]
+        present = list_present_hosts(states, name) or states
+        hosts = [host for host, state in states.items() if state.list_containers(name) and host in present]
         if not hosts and name in named:
             raise Refused(
                 f"service {name} has no container where it is placed",

@@ -12,6 +12,7 @@ from overweave.core.errors import Refused
 from overweave.overlay.session import Session
 from overweave.projects.releases.advice import advise_on_catching_up, advise_on_unfinished
 from overweave.projects.releases.history import find_history
+from overweave.projects.releases.moves import list_present_hosts
 from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.base.parsing import translate_parse_errors
@@ -34,7 +35,7 @@ class OneOff(NamedTuple):
 def prepare_one_off(session: Session, project: str, states: States, service: str, on: str) -> OneOff:
     """Return the container for `run`, on the host ``on``, or else the first that has the service. Raises
     `Refused` unless it would be of the running release, and on valid data."""
-    placed = find_placement(states)["services"].get(service)
+    placed = list_present_hosts(states, service)
     placed = placed or [host for host, state in states.items() if state.list_containers(service)]
     hosts = [host for host in states if host in placed and on in ("", host)]
     if not hosts:
@@ -63,7 +64,7 @@ def _find_image(session: Session, project: str, states: States, service: str, ho
     if service in history["unfinished"]:
         raise Refused(
             f"the update of {service} is half done, so its files may not be those of a release",
-            hint=advise_on_unfinished(project, history, [service]),
+            hint=advise_on_unfinished(project, history, [service], states),
         )
     if host in find_placement(states)["behind"].get(service, ()):
         hint = f"`{advise_on_catching_up(project, history)}` catches up"

@@ -132,7 +132,7 @@ def require_whole_release(project: str, states: States, moving: Collection[str],
     if updating := [
         name for name in history["unfinished"] if not (name in cut_off or _is_move(history, name))
     ]:
-        hint = advise_on_unfinished(project, history, updating)
+        hint = advise_on_unfinished(project, history, updating, states)
         raise Refused(f"the last update of {project} is half done", hint=hint)
     is_described = {*moving} <= history["running"].keys() if history["running"] else is_whole(states)
     if not is_described:

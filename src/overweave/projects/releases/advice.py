@@ -6,14 +6,19 @@ import shlex
 from collections.abc import Collection
 
 from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN, History
+from overweave.projects.survey.facts import States
 
-from .history import get_attempt
+from .history import find_history, get_attempt
+from .moves import find_former_hosts
 
 MOVE_OPTION = "--move-data"
 
 
-def advise_on_unfinished(project: str, history: History, services: Collection[str]) -> str:
-    """Return the ways on from the change that has left these services unfinished."""
+def advise_on_unfinished(
+    project: str, history: History, services: Collection[str], states: States | None = None
+) -> str:
+    """Return the ways on from the change that has left these services unfinished. The ``states`` tell which
+    of them have moved already."""
     attempts = {name: get_attempt(history, name) for name in services}
     first = next(iter(attempts.values()))
     answers = [
@@ -34,7 +39,22 @@ def advise_on_unfinished(project: str, history: History, services: Collection[st
         goal = [*first["services"], *(["--to", str(first["release"])] if first["release"] else ())]
         back = [*rollback, "--to", str(history["current"])] if goal else []
         return _word_ways([*rollback, *goal, *answers], back)
-    return _word_ways(["up", "-p", project, *answers], rollback if history["running"] else [])
+    returning = _list_return_options(project, states) if states else []
+    return _word_ways(["up", "-p", project, *answers], [*rollback, *returning] if history["running"] else [])
+
+
+def _list_return_options(project: str, states: States) -> list[str]:
+    """Return the options that bring back what has moved with its data. A rollback alone leaves a service
+    where it may have written."""
+    history = find_history(states)
+    former = find_former_hosts(states, has_started=True)
+    moved = [name for name in sorted(former) if MOVE_OPTION in get_attempt(history, name)["answers"]]
+    # Tied services have the same way, and no answer of their own.
+    places = {name: hosts for name, hosts in sorted(former.items()) if hosts in map(former.get, moved)}
+    return [
+        *(word for name, hosts in places.items() for word in ("--place", f"{name}={','.join(hosts)}")),
+        *(word for name in moved for word in (MOVE_OPTION, name)),
+    ]
 
 
 def advise_on_catching_up(project: str, history: History) -> str:
