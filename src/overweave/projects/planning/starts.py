@@ -195,7 +195,10 @@ class StartPlanner:
         """
         awaited = self.strategies.keys() | self.bundle.find_awaited(JOB_CONDITION, HEALTH_CONDITION)
         expectations = {name: self._describe_later_expectation(name, starts) for name, _ in starts}
-        lookout = Lookout(self.bundle.remote, expectations, self.intent.seconds)
+        writers = {writer for storage in self.data.storage.values() for writer in storage.writers}
+        # Clients can do without one host of several.
+        data_hosts = {host for name, host in starts if name in writers and not self.hosts[name][1:]}
+        lookout = Lookout(self.bundle.remote, expectations, self.intent.seconds, data_hosts)
         for wave in self.bundle.waves:
             turns = group_by_key(
                 (turn, (host, name)) for name in wave for turn, host in self._list_turns(name, starts)

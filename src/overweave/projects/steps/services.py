@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from overweave.agent.model.addresses import Question
@@ -30,6 +30,7 @@ from overweave.remote.steps.context import StepContext
 from overweave.remote.undo import UndoRecord, render_start_containers
 
 from .base import ProjectStep, explain_failure
+from .data_hosts import watch_data_hosts
 
 RETRY_HINT = "nothing after it was touched. Correct the cause, and run the same command again"
 
@@ -141,11 +142,13 @@ def list_container_ids(states: Mapping[str, HostState], places: Sequence[tuple[s
 @dataclass
 class Lookout:
     """The containers that a run has found ready so far, by host. The steps of one plan share it.
-    ``expectations`` hold from then on, and ``seconds`` is the time-out."""
+    ``expectations`` hold from then on, and ``seconds`` is the time-out. The run starts services with data
+    on the ``data_hosts``."""
 
     project: RemoteProject
     expectations: Mapping[str, Expectation]
     seconds: float
+    data_hosts: Collection[str]
     sightings: dict[str, list[Sighting]] = field(default_factory=dict)
 
     def watch_host(self, context: StepContext, host: str) -> None:
@@ -177,16 +180,13 @@ class AwaitServices(ProjectStep):
         return f"wait for {', '.join(self.services)}{_describe_watch(seconds)}"
 
     def run(self, context: StepContext) -> None:
-        with explain_failure(RETRY_HINT):
-            sightings = self._call(
-                context,
-                await_services,
-                self.expectations,
-                self.seconds,
-                self.monitors,
-                self.former,
-                self.rolled,
-            )
+        arguments = self.expectations, self.seconds, self.monitors, self.former, self.rolled
+        with (
+            explain_failure(RETRY_HINT),
+            self.project.open(context, self.host, await_services, *arguments) as request,
+            watch_data_hosts(context, {*self.lookout.data_hosts} - {self.host}, request.abort),
+        ):
+            sightings = request.receive_answer()
         if self.addresses:
             publish_addresses(context, self.project, self.addresses, Question(claims=[], leaving=[]))
         self.lookout.sightings.setdefault(self.host, []).extend(sightings)
