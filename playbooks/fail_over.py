@@ -14,9 +14,10 @@ removes its old container and adds it again. Otherwise, run the same command lat
 If your inventory places the service, enter its new host there. The command must stop at an error: for
 PostgreSQL, set `RESTORE='psql -U postgres -v ON_ERROR_STOP=1'`.
 
-Where it stops: if the host answers, if the service is not placed there, if the backup is empty, cut off or
+Where it stops: if the host answers, if the service was not there, if the backup is empty, cut off or
 damaged, or if the restore fails or changes nothing. The same command then begins anew, and sets aside what
-was restored.
+was restored. It also stops if the service has its data on a host that answers, as after an earlier restore,
+and then names the `--set-aside` that replaces that data.
 
 How to undo: the old data stays on the lost host, and `overweave up --place SERVICE=HOST --use-data SERVICE`
 goes back to it. What was written since the fail-over is not in it.
@@ -36,6 +37,7 @@ from overweave.cli import runbook
         "backup": "the backup, a file on this machine",
         "restore": "the shell command that reads the backup in the service's container",
         "skip-backup-check": "restore the backup even if it is empty, cut off or damaged",
+        "set-aside": "replace the data in use by the backup, and keep it; the refusal names the value",
         "skip-unreachable": "has no effect: the fail-over always goes on without the hosts that don't answer",
     },
     positional=["host", "service", "to", "backup"],
@@ -59,6 +61,7 @@ def fail_over(
     instructions: runbook.Instructions = runbook.INSTRUCTIONS,
     skip_unreachable: bool = False,
     skip_backup_check: bool = False,
+    set_aside: str = "",
 ) -> None:
     """
     Fail a service over, restore its backup, and take its host back.
@@ -86,6 +89,7 @@ def fail_over(
             yes=yes,
             dry_run=dry_run,
             skip_backup_check=skip_backup_check,
+            set_aside=set_aside,
         )
 
     def take_back() -> None:

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import json
+import re
+import signal
 from typing import NamedTuple
 
 import pytest
+from tests.lab import drill
 from tests.lab.differential import clients
 from tests.lab.marks import CURRENT
 from tests.lab.projects import SERVER, Project, create_project_bed
 from tests.lab.test_conformance import is_monitor_healthy
+from tests.lab.test_moves import LAST_PASS
 from tests.lab.test_released import extract_release
 from tests.lab.test_up import load_clients
 
@@ -169,6 +173,9 @@ def fail_database_over(ledger):
 
     with ledger.expect_restarts():
         assert run_runbook("").status == 2
+        half = dump[: dump.index(f"\n{ORDERS // 2}\n") + 1]
+        assert "dump.sql is cut off" in run_runbook(half, "--dry-run").said
+        assert run_runbook(half).status == 2
     count = len(ledger.list_writes())
     # This restore fails when it has made the tables, so the client could write.
     failed = run_runbook(dump.replace(f"\n{ORDERS // 2}\n", "\ndamaged\n", 1))
@@ -202,6 +209,79 @@ def fail_database_over(ledger):
     ledger.fab("data", "--prune", "--yes").ok()
     assert {(1, "in use"), (3, "only copy")} <= {*ledger.list_copies()}
     ledger.on(3, "test -s /var/lib/docker/volumes/ledger_data/_data/data/PG_VERSION")
+
+
+@pytest.mark.long
+def test_hosts_die_during_moves_and_a_bad_restore_is_replaced(current_hosts):
+    load_clients(current_hosts)
+    (ledger := Ledger(current_hosts, "ledger")).write_release(1)
+    ledger.up("--backend=swarm", *ledger.place(db=2, migrate=1, client=1, web=1)).ok()
+    ledger.ask(f"insert into orders select generate_series(1, {ORDERS})")
+    lose_target_after_the_start(ledger)
+    dump = dump_during_unfinished_move(ledger)
+    fail_over_from_source_twice(ledger, dump)
+
+
+def lose_target_after_the_start(ledger):
+    """The job waits for the database for ever."""
+    files = (ledger.folder / "compose.yaml").read_text()
+    waiting = "sh -c 'sleep 5; until psql -l; do sleep 1; done'"
+    ledger.write({"compose.yaml": re.sub(r'(?s)psql -c "create.*?"', waiting, files)})
+    words = ledger.command("up", "--yes", "--move-data", *ledger.place(db=3))
+    with ledger.bed.start(*words) as process:
+        next(line for line in process.stderr if "wait for migrate" in line)
+        drill.power_off_hosts(target := ledger.bed.hosts[2:])
+        said = process.stderr.read()
+    drill.power_on_hosts(target)
+    assert f"{target[0].address}: it no longer answers" in said
+    assert "service migrate" not in said
+    ledger.await_writes()
+    ledger.write_release(1)
+    ledger.up("--wait-lock=90").ok()
+    ledger.assert_single_database("db@3")
+
+
+def dump_during_unfinished_move(ledger):
+    words = ledger.command("up", "--yes", "--move-data", *ledger.place(db=2))
+    ledger.on(3, "head -c 100M /dev/urandom > /var/lib/docker/volumes/ledger_data/_data/ballast")
+    ledger.bed.broken_off(LAST_PASS, signal.SIGKILL, *words, inventory=None)
+    ledger.await_writes()
+    assert "NOT PLACED HERE" in ledger.fab("ps").out
+    return ledger.fab("exec", "-T", "db", "--", "pg_dump", "-U", "postgres").ok().out
+
+
+def fail_over_from_source_twice(ledger, dump):
+    _, target, source = ledger.bed.hosts
+    drill.power_off_hosts([source])
+    ledger.write({"half.sql": dump[: dump.index(f"\n{ORDERS // 2}\n") + 1], "whole.sql": dump})
+
+    def run_runbook(backup, *more):
+        arguments = (str(source.address), "db", str(target.address), backup, "--restore", RESTORE)
+        return ledger.run("runbook.fail-over", *arguments, *more)
+
+    def count_orders():
+        wait_for(lambda: ledger.reaches("database"), 60, "the database")
+        return int(*ledger.ask("select count(*) from orders"))
+
+    first = run_runbook("half.sql", "--skip-backup-check").ok()
+    assert "keeps the unfinished copy" in first.out + first.err
+    assert count_orders() == ORDERS // 2 - 1
+    ledger.on(1, f"iptables-save | grep FENCE | grep -F {source.address}")
+    refused = run_runbook("whole.sql")
+    assert refused.status == 4
+    consent = "--set-aside", ledger.on(2, "docker ps -qf name=ledger-db-1").strip()
+    assert f"`{' '.join(consent)}` restores" in refused.said
+    run_runbook("whole.sql", *consent).ok()
+    assert count_orders() == ORDERS
+    assert run_runbook("whole.sql", *consent).status == 4
+
+    drill.power_on_hosts([source])
+    run_runbook("whole.sql", "--from-step", "return").ok()
+    assert ledger.list_databases() == ["db@2"]
+    ledger.type("check", *ledger.hosts).ok()
+    volume = "/var/lib/docker/volumes/ledger_data"
+    ledger.on(2, f"test -d {volume}/_data.overweave-unfinished/copy/data")
+    assert len(ledger.on(2, f"ls {volume}/_data.before-*/data/PG_VERSION").split()) == 2
 
 
 SHOP = (

@@ -75,7 +75,7 @@ def test_no_request_reaches_the_old_database_after_a_fail_over(tmp_path, backend
             shop.on(2, "docker exec shop-db-1 sh -c 'echo restored > /www/row'")
         else:
             assert "--from-step return" in shop.type(*runbook).ok().err
-            assert "no service db is placed here" in shop.type(*runbook).said
+            assert "has failed over to" in shop.type(*runbook).said
         before = len(list_answers())
 
         if fault == "partition":

@@ -31,11 +31,13 @@ def list_abandoned_hosts(facts: FleetFacts) -> set[str]:
 
 
 def has_services(facts: FleetFacts, names: Collection[str]) -> bool:
-    """Return whether a host with one of these names has services of some project, or their old copies."""
+    """Return whether a host with one of these names has services of some project, or their old copies.
+    The source of an unfinished move has only their data, and starts them again by itself."""
     placed = {
         host for found in facts.placements.values() for hosts in found["services"].values() for host in hosts
     }
-    return not (placed | list_abandoned_hosts(facts)).isdisjoint(names)
+    has_data = any(list_data(found, name) for found in facts.placements.values() for name in names)
+    return has_data or not (placed | list_abandoned_hosts(facts)).isdisjoint(names)
 
 
 def _list_running_projects(facts: FleetFacts) -> list[str]:

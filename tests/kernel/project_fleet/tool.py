@@ -56,6 +56,7 @@ def _make_change(session, source, words):
             return kinds.for_drain(survey, values["host"], values["to"], staying, instructions)
         case "runbook.fail-over":
             restore = Restore(values["service"], Path(values["backup"]), values["restore"])
+            restore = restore._replace(skips_check=values["skip_backup_check"], consent=values["set_aside"])
             return kinds.for_fail_over(survey, values["host"], values["to"], restore, instructions)
     return kinds.for_catching_up(survey, instructions)
 

@@ -22,7 +22,7 @@ import pytest
 
 from overweave.core.errors import UsageError
 from overweave.projects.backups import check, content
-from overweave.projects.backups.check import describe_backup, judge_content, require_backup
+from overweave.projects.backups.check import judge_content, require_backup, warn_of_backup
 from overweave.projects.backups.content import Content, CutOff, Damaged, Empty, Flaw
 
 if sys.version_info >= (3, 14):
@@ -233,6 +233,10 @@ def test_archive_of_a_single_file_stands_for_that_file(pack):
         judge(pack(HALF))
 
 
+def test_unknown_wrapper_is_not_taken_for_the_dump_that_shows_in_it():
+    assert not judge(b"\x02\x21\x4c\x18\x10\x31\0\0" + HALF).has_end
+
+
 def test_layers_beyond_the_limit_count_as_unknown():
     data = HALF
     for _ in range(check.MAX_LAYERS + 1):
@@ -272,12 +276,13 @@ def test_refusal_names_the_option_that_skips_the_check(tmp_path):
         require_backup(str(file), "psql")
     assert "--skip-backup-check" in refusal.value.hint
     found = require_backup(str(file), "psql", skip_check=True)
-    assert describe_backup("dump", found, skip_check=True) == "dump is not checked, and may be cut off"
+    assert [*warn_of_backup("dump", found, skip_check=True)] == ["dump is not checked, and may be cut off"]
 
 
 def test_unknown_format_passes_and_is_said_to_have_no_end(tmp_path):
     (file := tmp_path / "dump").write_text("SET key value\n")
-    assert describe_backup("dump", require_backup(str(file), "redis-cli")).startswith("dump may be cut off")
+    (warning,) = warn_of_backup("dump", require_backup(str(file), "redis-cli"))
+    assert warning.startswith("dump may be cut off")
 
 
 def test_dump_in_utf16_needs_a_command_that_converts_it(tmp_path):
@@ -293,6 +298,7 @@ def test_file_is_read_with_progress_and_only_once_until_it_changes(tmp_path, mon
     shown = []
     require_backup(str(file), "psql", show=shown.append)
     assert shown[0].startswith(f"checking {file}: 0 kB of ")
+    assert shown[-1] == f"{file} is whole: a dump of PostgreSQL"
     require_backup(str(file), "psql", show=pytest.fail)
     file.write_bytes(HALF)
     with pytest.raises(UsageError, match="cut off"):

@@ -6,7 +6,9 @@ from tests.golden.site import Site, inventory_of
 
 from overweave.agent.model.placement import make_empty_record
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
+from overweave.hosts.projects import has_services
 from overweave.overlay.planning.abandoned import plan_readmission
+from overweave.projects.data.memory import make_place
 from overweave.projects.hosts.skipping import find_abandoned_hosts, list_lost_hosts
 from overweave.projects.survey.facts import HostState
 from overweave.remote.facts.docker.engine import Container
@@ -21,7 +23,7 @@ BEFORE = make_empty_record()["placement"] | {
 
 def place_without_host2(*moved):
     services = BEFORE["services"] | {name: ["host1"] for name in moved}
-    abandoned = find_abandoned_hosts(BEFORE, services, {"host1": HostState()})
+    abandoned = find_abandoned_hosts(BEFORE, services, (), {"host1": HostState()})
     return BEFORE | {"serial": 2, "services": services, "abandoned": abandoned}
 
 
@@ -43,3 +45,16 @@ def test_returning_host_loses_the_old_containers_of_all_services_that_have_left(
     }
     steps = plan_readmission(replace(facts, hosts=hosts)).steps
     assert [(step.host, step.name) for step in steps] == [("host2", "db"), ("host2", "worker")]
+
+
+def test_source_of_an_unfinished_move_is_abandoned_and_fenced_like_a_host_of_the_service():
+    place = make_place([("db", "/data")]) | {"hosts": ["host2"], "next": ["host1"]}
+    moving = BEFORE | {"services": {"db": ["host1"]}, "data": {"volume:data": place}}
+    states = {"host1": HostState()}
+    assert find_abandoned_hosts(moving, moving["services"], ["db"], states) == {"db": ["host2"]}
+    assert find_abandoned_hosts(moving, moving["services"], [], states) == {}
+
+    facts = Site(inventory_of(2, backend="swarm", store={})).facts()
+    record = make_empty_record() | {"host": "host1", "placement": moving}
+    hosts = {"host1": replace(facts.hosts["host1"], projects=ProjectFacts({"shop": record}))}
+    assert has_services(replace(facts, hosts=hosts), ["host2"])

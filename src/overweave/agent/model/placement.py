@@ -59,6 +59,7 @@ class CopyDetails(TypedDict, total=False):
     """What a host has last seen of its copy of some data.
 
     - ``mount_point``, ``inode``: where it was.
+    - ``restored_at``: when it began with a backup.
     - ``volume``: the name of an anonymous volume; ``is_named`` if the override mounts it by that name.
     - ``seal``: its fingerprint when it was copied or left, and the checksum of the copy, if there was one.
     - ``lineage``: the parts of the seal of each move that has led to it, or has copied it.
@@ -69,6 +70,7 @@ class CopyDetails(TypedDict, total=False):
 
     mount_point: str
     inode: int
+    restored_at: float
     had_data: bool
     volume: str
     is_named: bool

@@ -8,12 +8,14 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.needs import SERVER
-from overweave.agent.model.placement import PARTIAL
+from overweave.agent.model.placement import PARTIAL, is_host_path
 from overweave.agent.readiness.waiting import Expectation, await_container
 
+from .evidence import hide_secrets
 from .frames import BUSY, NEED, NOTE, Failure, send_frame
+from .origins import has_files
 from .overrides import override_services
-from .places import compute_fingerprint
+from .places import compute_fingerprint, locate_data
 from .ports import exposes_tcp_port, is_listening
 from .project import OUTPUT_LINES, HostProject, receive_input, run_program
 
@@ -35,6 +37,9 @@ status=$? unread=
 printf '\\n%s %s' "$status" "$unread"
 """
 """Prints the command's errors, its exit code, and how many bytes it has left unread."""
+MAX_OUTPUT_BYTES = 1 << 16
+TAIL_SCRIPT = f'"$@" 2>&1 | tail -c {MAX_OUTPUT_BYTES}'
+"""Keeps the end of what a program prints. A restore may complain of each row."""
 STOP_SECONDS = 60
 """The least time for a database to write what it has restored."""
 RETRY_HINT = "no client has reached it. Correct the cause, and run the same command again"
@@ -45,6 +50,10 @@ def restore_backup(
 ) -> None:
     """Start a service without any network, give the tool's stream of ``size`` bytes to a shell command in it,
     and stop it. The data of these ``keys`` counts as unfinished until that has succeeded."""
+    for key in keys:
+        # A path of the host that had files before is not ours to set aside for the next restore.
+        if not (is_host_path(key) and has_files(locate_data(project, key).path)):
+            project.record["details"].setdefault(key, {})["restored_at"] = time.time()
     project.record["data"].update(dict.fromkeys(keys, PARTIAL))
     project.save_record()
     _remove_containers(project, service)
@@ -52,7 +61,7 @@ def restore_backup(
         container, failed_start = _open_container(project, service, seconds)
         before = _fingerprint_data(container)
         try:
-            _feed_command(container["Id"], command, size)
+            _feed_command(container, command, size)
         except Failure as e:
             raise (_add_failed_start(e, failed_start) if failed_start else e) from None
         grace = max(STOP_SECONDS, container["Config"].get("StopTimeout") or 0)
@@ -134,14 +143,18 @@ def _fingerprint_data(container: Any) -> list[str]:
     return []
 
 
-def _feed_command(container_id: str, command: str, size: int) -> None:
+def _feed_command(container: Any, command: str, size: int) -> None:
     send_frame(NEED, size)
-    words = ("docker", "exec", "-i", container_id, "sh", "-c", RESTORE_SCRIPT, "sh", command)
-    errors, _, summary = receive_input("the restore can't run", *words).rpartition("\n")
-    lines = errors.splitlines()[-OUTPUT_LINES:]
-    status, unread = (*re.findall(r"\d+", summary), "", "")[:2]
+    words = ("docker", "exec", "-i", container["Id"], "sh", "-c", RESTORE_SCRIPT, "sh", command)
+    output = receive_input("the restore can't run", "sh", "-c", TAIL_SCRIPT, "sh", *words)
+    summary = re.search(r"\n(\d+) +(\d*)\Z", output)
+    errors = output[: summary.start()] if summary else output
+    lines = hide_secrets(errors, container).splitlines()[-OUTPUT_LINES:]
+    if not summary:
+        raise Failure("the restore can't run", "\n".join(lines), RETRY_HINT)
+    status, unread = summary.groups()
     if status != "0":
-        raise Failure(f"the restore has exited with {status or 'no code'}", "\n".join(lines), RETRY_HINT)
+        raise Failure(f"the restore has exited with {status}", "\n".join(lines), RETRY_HINT)
     if unread == str(size):
         raise Failure("the restore has not read the backup from its standard input", "", RETRY_HINT)
     for line in lines:

@@ -99,7 +99,10 @@ def _claim_data(project: HostProject, keys: Sequence[str], named: Sequence[str])
     for key in keys:
         details = record["details"].setdefault(key, {})
         if record["data"].get(key) not in (OWN, ARRIVED):
+            restored_at = None if key in record["data"] else details.get("restored_at")
             details = record["details"][key] = CopyDetails(volume=locate_data(project, key).volume)
+            if restored_at:
+                details["restored_at"] = restored_at
         record["data"][key], details["is_named"] = OWN, key in named
     project.save_record()
 

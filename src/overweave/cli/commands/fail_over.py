@@ -19,7 +19,8 @@ from overweave.cli.execution.options import HOSTS, Options, exit_unless
 from overweave.cli.execution.projects import Selection
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.projects.change.answers import find_host_name
-from overweave.projects.change.kinds import Survey, find_lost_service, for_catching_up, for_fail_over
+from overweave.projects.change.kinds import Survey, for_catching_up, for_fail_over
+from overweave.projects.change.lost_services import find_lost_service
 from overweave.projects.change.model import Instructions
 from overweave.projects.planning.intent import Restore
 from overweave.projects.survey.facts import survey_started_projects
@@ -49,8 +50,11 @@ def require_lost_service(
 ) -> None:
     """Raise `Refused` unless a service is placed on a host, and that host does not answer."""
     with start_run(c, replace(HOSTS, inventory=inventory, skip_unreachable=True)) as run:
-        lost = find_host_name("", host, run.session.wanted)
-        find_lost_service(_survey_service(run, service, selection), lost, service)
+        name = find_host_name("", host, run.session.wanted)
+        survey = _survey_service(run, service, selection)
+        lost = find_lost_service(survey.projects, name, service, survey.away)
+        if (survivor := lost.find_survivor()) and not lost.is_failing_over:
+            raise lost.make_refusal(survivor)
 
 
 def restore_elsewhere(
@@ -67,13 +71,14 @@ def restore_elsewhere(
     yes: bool = False,
     dry_run: bool = False,
     skip_backup_check: bool = False,
+    set_aside: str = "",
 ) -> None:
     """Shut a lost host out, and start its service on another. Nobody reaches the service until the shell
-    ``command`` has restored the backup in it."""
+    ``command`` has restored the backup in it. ``set_aside`` is as the option of the runbook."""
     require_backup(backup, command, skip_check=skip_backup_check)
     options = replace(_make_options(c, inventory, yes=yes), dry_run=dry_run, skip_unreachable=True)
     with start_run(c, options) as run:
-        restore = Restore(service, Path(backup), command, skip_backup_check)
+        restore = Restore(service, Path(backup), command, skip_backup_check, set_aside)
         change = for_fail_over(_survey_service(run, service, selection), host, to, restore, instructions)
         outcome = perform_change(c, run, change)
         if dry_run:

@@ -48,7 +48,7 @@ def require_backup(file: str, command: str, *, skip_check: bool = False, show: S
         raise UsageError("no command restores the backup", hint=f"as in --restore '{EXAMPLE}'")
     try:
         with io.BufferedReader(_WatchedFile(file, show)) as stream:
-            found = UNKNOWN if skip_check else _judge_file(Path(file), stream)
+            found = UNKNOWN if skip_check else _judge_file(Path(file), stream, show)
     except OSError as e:
         raise UsageError(f"the backup {file} can't be read: {e}", hint="take another one") from e
     except Flaw as flaw:
@@ -61,11 +61,13 @@ def require_backup(file: str, command: str, *, skip_check: bool = False, show: S
     return found
 
 
-def _judge_file(path: Path, stream: BinaryIO) -> Format:
+def _judge_file(path: Path, stream: BinaryIO, show: Show | None) -> Format:
     status = path.stat()
     identity = (status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
     if identity not in _judged:
-        _judged[identity] = judge_content(Content(stream.read, stream))
+        _judged[identity] = found = judge_content(Content(stream.read, stream))
+        if show and found.has_end:
+            show(f"{path} is whole: {found.name}")
     return _judged[identity]
 
 
@@ -103,13 +105,12 @@ class _WatchedFile(io.FileIO):
         return super().readinto(buffer) or 0
 
 
-def describe_backup(file: str, found: Format, *, skip_check: bool = False) -> str:
-    """Return a line on what the check has found."""
+def warn_of_backup(file: str, found: Format, *, skip_check: bool = False) -> Iterator[str]:
+    """Yield a note if a backup is not known to be whole."""
     if skip_check:
-        return f"{file} is not checked, and may be cut off"
-    if found.has_end:
-        return f"{file} is whole: {found.name}"
-    return f"{file} may be cut off: it is {found.name}, whose end can't be recognized"
+        yield f"{file} is not checked, and may be cut off"
+    elif not found.has_end:
+        yield f"{file} may be cut off: it is {found.name}, whose end can't be recognized"
 
 
 def warn_of_command(command: str) -> Iterator[str]:

@@ -100,10 +100,12 @@ def judge_text(content: Content) -> Format:
         raise Damaged("this archive of pg_dump was saved as text, as by `>` in PowerShell")
     if len(content.head) < HEAD_BYTES and not PREAMBLE.sub(b"", head).strip(b" \t\r\n\0"):
         raise Empty
+    # An unknown compression or archive may show the start of a dump behind its own header.
+    opening = head[:OPENING_BYTES].partition(b"\0")[0]
     signs = {
         sign.start(): dialect
         for dialect in DIALECTS
-        if (sign := re.search(rb"(?m)^(%b)" % dialect.sign, head[:OPENING_BYTES]))
+        if (sign := re.search(rb"(?m)^(%b)" % dialect.sign, opening))
     }
     if not signs:
         return UNKNOWN

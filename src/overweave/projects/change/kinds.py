@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from shlex import quote
 from typing import NamedTuple
 
 from overweave.agent.model.health import name_service
@@ -16,7 +15,7 @@ from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
 from overweave.core.wording import split_comma_list
 from overweave.inventory.compose.read import require_distinct_projects
-from overweave.projects.backups.check import describe_backup, require_backup, warn_of_command
+from overweave.projects.backups.check import require_backup, warn_of_backup, warn_of_command
 from overweave.projects.hosts import drain
 from overweave.projects.hosts.staying import Staying
 from overweave.projects.planning.intent import Cause, Restore
@@ -26,12 +25,13 @@ from overweave.projects.releases.history import (
     Target,
     choose_target,
     find_history,
-    get_attempt,
     list_stateful,
 )
+from overweave.projects.releases.moves import find_former_hosts
 from overweave.projects.survey.facts import States, find_placement, require_readable
 
 from .answers import find_host_name, find_service, parse_socket_users, read_choices, read_typed_places
+from .lost_services import find_lost_service
 from .model import Change, Checkout, HostMark, Instructions, Kept, Networks
 
 NO_MIGRATION = "a rollback undoes no migration, and runs no job: the data stays as it is"
@@ -155,7 +155,8 @@ def for_rollback(survey: Survey, services: Sequence[str], number: int, instructi
             for service in sorted(stateful.intersection(target.removed))
         ),
     ]
-    places = {service: hosts for service, hosts in _find_unmoved(states).items() if service not in left}
+    unmoved = find_former_hosts(states, has_started=False)
+    places = {service: hosts for service, hosts in unmoved.items() if service not in left}
     subject = f"{', '.join(services)} of {name}" if services else name
     goal = f"release {number or target.number}" if number or not services else "the version before"
     leaves_running = target.number != history["current"] or compare_versions(
@@ -178,23 +179,6 @@ def _choose_project(projects: Mapping[str, States], services: Collection[str]) -
         hint = f"--project takes one of {', '.join(owners)}" if owners else "`overweave up` starts one"
         raise UsageError("a rollback takes exactly one project that the hosts have", hint=hint)
     return owners[0]
-
-
-def _find_unmoved(states: States) -> Wishes:
-    """Return the former hosts of the services that an unfinished change has placed elsewhere, and has not
-    started there."""
-    history, placed, unmoved = find_history(states), find_placement(states)["services"], {}
-    for name in history["running"].keys() & history["unfinished"]:
-        former = get_attempt(history, name)["former"]
-        added = {*placed.get(name, ())} - {*former}
-        if former and added and {*former} <= states.keys() and not _has_started(states, name, added):
-            unmoved[name] = former
-    return unmoved
-
-
-def _has_started(states: States, service: str, hosts: Collection[str]) -> bool:
-    """Return whether a service has been started on one of some hosts that it did not have before."""
-    return any(host not in states or service in states[host].record["started"] for host in hosts)
 
 
 def _keep_running(survey: Survey, name: str, places: Wishes, moved: Collection[str] = ()) -> Kept:
@@ -297,67 +281,53 @@ def _move_services(
 def for_fail_over(survey: Survey, host: str, to: str, restore: Restore, instructions: Instructions) -> Change:
     """Return the change that starts a service of a lost host elsewhere, on a restored backup. The service may
     be written as PROJECT/SERVICE. Raises `UsageError` and `Refused`."""
-    found = require_backup(str(restore.backup), restore.command, skip_check=restore.skips_check)
-    lost, target = (find_host_name("", word, survey.fleet) for word in (host, to))
-    name, service = find_lost_service(survey, lost, restore.service)
+    backup = str(restore.backup)
+    found = require_backup(backup, restore.command, skip_check=restore.skips_check)
+    source, target = (find_host_name("", word, survey.fleet) for word in (host, to))
+    lost = find_lost_service(survey.projects, source, restore.service, survey.away)
+    service, word, survivor = lost.name, f"{lost.project}/{lost.name}", lost.find_survivor()
+    is_replacing = bool(survivor and lost.is_given_up(survivor, restore.consent))
+    is_finishing = bool(survivor and lost.is_failing_over and lost.placed == [survivor.host] == [target])
+    if survivor and not (is_replacing or is_finishing):
+        raise lost.make_refusal(survivor)
     if target in survey.away:
         raise Refused("it does not answer, either", host=target, hint="take another host")
-    states, word = survey.projects[name], f"{name}/{service}"
+    moved = list(dict.fromkeys((service, *lost.list_companions())))
     placing = instructions._replace(place=[*instructions.place, f"{word}={target}"])
     change = Change(
-        Cause(FAIL_OVER, lost),
-        [_keep_running(survey, name, {}, moved=[service])],
+        Cause(FAIL_OVER, source),
+        [_keep_running(survey, lost.project, dict.fromkeys(moved, (target,)), moved)],
         placing,
         # Ending its drain would first want the lost host's data back.
         reopened=[target],
         undoes_failure=False,
     )
-    if service in _list_failing_over(states, lost) and _has_started(states, service, [target]):
+    if survivor and not is_replacing:
         # Clients may have written since, and a second restore would set their rows aside.
         return replace(
             change,
-            notes=[f"an earlier run has restored {service} on {target}, so {restore.backup} is not read"],
+            notes=[
+                f"an earlier run has restored {service} on {target}, so {backup} is not read. `--set-aside "
+                f"{survivor.consent}` restores it all the same, {lost.describe_replacement(survivor)}"
+            ],
             result=f"{service} runs on {target}, with the data that the earlier run has restored",
+        )
+    notes = [
+        *warn_of_backup(backup, found, skip_check=restore.skips_check),
+        "what was written since the backup is not in it, and no job runs",
+        *warn_of_command(restore.command),
+    ]
+    question = f"This gives up the data of {service} on {source}, and restores {backup} on {target}."
+    if survivor:
+        notes.append(f"{service} goes on {lost.describe_replacement(survivor)}; the data there is kept")
+        question = (
+            f"This sets the data of {service} on {survivor.host} aside, and restores {backup} on {target}."
         )
     return replace(
         change,
         instructions=placing._replace(start_empty=[*instructions.start_empty, word]),
-        restore=restore._replace(service=service),
-        question=f"This gives up the data of {service} on {lost}, and restores {restore.backup} on {target}.",
-        result=f"{service} runs on {target}, with the data of {restore.backup}",
-        notes=[
-            describe_backup(str(restore.backup), found, skip_check=restore.skips_check),
-            "what was written since the backup is not in it, and no job runs",
-            *warn_of_command(restore.command),
-        ],
+        restore=restore._replace(service=service, clears_target=is_replacing or lost.is_failing_over),
+        question=question,
+        result=f"{service} runs on {target}, with the data of {backup}",
+        notes=notes,
     )
-
-
-def find_lost_service(survey: Survey, host: str, word: str) -> tuple[str, str]:
-    """Return the project and the service that are to fail over from a host. Raises `Refused`."""
-    if host not in survey.away:
-        raise Refused(
-            "the host answers, so its data is not lost",
-            host=host,
-            hint=f"`overweave drain {quote(host)} --move-data` moves its services with their data",
-        )
-    known = {name: _list_lost_services(states, host) for name, states in survey.projects.items()}
-    project, _, service = word.rpartition("/")
-    if not any(service in names for name, names in known.items() if project in ("", name)):
-        raise Refused(
-            f"no service {service} is placed here",
-            host=host,
-            hint="see `overweave ps`; if it has failed over already, go on with `--from-step return`",
-        )
-    return find_service("fail-over", word, known)
-
-
-def _list_lost_services(states: States, host: str) -> list[str]:
-    """Return the services of a host, also those whose fail-over from it is unfinished."""
-    placed = [name for name, hosts in find_placement(states)["services"].items() if host in hosts]
-    return placed + _list_failing_over(states, host)
-
-
-def _list_failing_over(states: States, host: str) -> list[str]:
-    attempts = find_history(states)["attempts"]
-    return [name for name, found in attempts.items() if (found["kind"], found["host"]) == (FAIL_OVER, host)]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from overweave.agent.model.placement import Placement
+from overweave.agent.model.placement import OWN, Placement
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.facts import States
 
@@ -58,17 +58,29 @@ def find_hosts_behind(
     return {name: hosts for name, hosts in behind.items() if hosts}
 
 
-def find_abandoned_hosts(last: Placement, placed: Hosts, states: States) -> dict[str, list[str]]:
+def find_abandoned_hosts(
+    last: Placement, placed: Hosts, updated: Collection[str], states: States
+) -> dict[str, list[str]]:
     """Return the hosts that each service has left while they were away, until they are seen without its
-    containers."""
+    containers. An ``updated`` service also leaves the source of its unfinished move."""
     abandoned = {}
     for name in sorted({*last["services"], *last["abandoned"]}):
         cleared = {host for host, state in states.items() if not state.list_containers(name)}
         earlier = {*last["abandoned"].get(name, ())} - cleared
-        missing = {*last["services"].get(name, ())} - states.keys()
+        sources = _list_sources(last, name, states) if name in updated else ()
+        missing = {*last["services"].get(name, ()), *sources} - states.keys()
         if hosts := (earlier | missing) - {*placed.get(name, ())}:
             abandoned[name] = sorted(hosts)
     return abandoned
+
+
+def _list_sources(last: Placement, service: str, states: States) -> Iterator[str]:
+    """Yield the hosts from which a service's data is on its way. They start it again by themselves, unless it
+    has started on a target."""
+    for key, place in last["data"].items():
+        marks = (states[host].record["data"].get(key) for host in place["next"] if host in states)
+        if place["next"] and OWN not in marks and any(name == service for name, _ in place["mounts"]):
+            yield from place["hosts"]
 
 
 def _find_abandoned_data(placement: Placement) -> Hosts:

@@ -7,6 +7,7 @@ from dataclasses import field
 
 from overweave.core.frozen import frozen
 from overweave.core.model import Images
+from overweave.projects.backups.target import clear_target, describe_rivals
 from overweave.projects.data.cases import Namesake
 from overweave.projects.data.plan import DataPlan, plan_data
 from overweave.projects.data.stages import list_stopping
@@ -89,6 +90,10 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
         kept=kept,
         outlook=around.outlook,
     )
+    if restore := intent.restore:
+        data.notes += describe_rivals(bundle.name, data, states, restore.service)
+        if restore.clears_target:
+            clear_target(data, states, restore.service, hosts[restore.service][0], intent.choices)
     stopping = list_stopping(data, local)
     images = ImagePlanner(
         bundle=bundle,

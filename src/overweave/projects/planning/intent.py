@@ -21,12 +21,18 @@ DRAIN_SECONDS, WAIT_SECONDS = 5.0, 600.0
 
 class Restore(NamedTuple):
     """A shell ``command`` in a service's container reads the ``backup``, before anybody can reach it.
-    ``skips_check``: the backup need not be whole."""
+
+    - ``skips_check``: the backup need not be whole.
+    - ``consent``: what the user has given to --set-aside.
+    - ``clears_target``: the data on the service's new host is set aside, even if it is the valid copy.
+    """
 
     service: str
     backup: Path
     command: str
     skips_check: bool = False
+    consent: str = ""
+    clears_target: bool = False
 
 
 class Cause(NamedTuple):
