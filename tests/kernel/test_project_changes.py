@@ -300,6 +300,13 @@ def test_fail_over_restores_the_files_of_a_service_that_exits_without_a_network(
     ]
 
 
+def test_fail_over_ends_an_unfinished_move_with_its_job(shop):
+    shop.start().interrupt("--place=db=b --move-data=db", "remove db")
+    shop.fail_over()
+    shop.type(tool.CATCH_UP)
+    assert (shop.list_findings(), shop.jobs) == ([], [])
+
+
 def test_fail_over_may_take_a_drained_host(shop):
     shop.start().type("drain b")
     shop.fail_over()

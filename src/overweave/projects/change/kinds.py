@@ -292,11 +292,11 @@ def for_fail_over(survey: Survey, host: str, to: str, restore: Restore, instruct
         raise lost.make_refusal(survivor)
     if target in survey.away:
         raise Refused("it does not answer, either", host=target, hint="take another host")
-    moved = list(dict.fromkeys((service, *lost.list_companions())))
+    places = dict.fromkeys((service, *lost.list_companions()), (target,))
     placing = instructions._replace(place=[*instructions.place, f"{word}={target}"])
     change = Change(
         Cause(FAIL_OVER, source),
-        [_keep_running(survey, lost.project, dict.fromkeys(moved, (target,)), moved)],
+        [_keep_running(survey, lost.project, places, moved=[*places, *lost.list_pending_jobs()])],
         placing,
         # Ending its drain would first want the lost host's data back.
         reopened=[target],

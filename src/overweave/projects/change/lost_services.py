@@ -105,6 +105,12 @@ class LostService(NamedTuple):
             )
         ]
 
+    def list_pending_jobs(self) -> list[str]:
+        """Return the jobs that the service's unfinished change was still to run. They end with it, unrun."""
+        unfinished, placement = find_history(self.states)["unfinished"], find_placement(self.states)
+        jobs = (name for name in placement["jobs"] if {*placement["services"][name]} <= self.states.keys())
+        return [name for name in jobs if name in unfinished] if self.name in unfinished else []
+
     def describe_replacement(self, survivor: Survivor) -> str:
         """Return what a restore in place of the survivor leaves out."""
         if survivor.restored_at and survivor.host in self.placed:
