@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from overweave.agent.linux.listeners import list_tcp_listeners
 from overweave.agent.model.addresses import HOLD_LABEL
 from overweave.agent.model.records import PROBE_LABEL, RESERVED_ADDRESSES, SWARM_TASK_LABEL, is_ip
-from overweave.agent.runtime.engine import EngineClient, EngineError, describe_start_error
+from overweave.agent.runtime.engine import EngineClient, EngineError
+from overweave.agent.runtime.start_errors import describe_start_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping

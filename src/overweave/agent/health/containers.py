@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.model.vitals import Vitals
 from overweave.agent.project.state import get_label, get_name, has_finished, has_volume, parse_time
-from overweave.agent.runtime.engine import EngineClient, describe_start_error
+from overweave.agent.runtime.engine import EngineClient
+from overweave.agent.runtime.start_errors import describe_start_error
 
 from .crashes import CrashLog
 

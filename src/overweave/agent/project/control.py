@@ -10,6 +10,7 @@ from overweave.agent.addresses.pins import Pinner
 from overweave.agent.model.needs import JOB
 from overweave.agent.model.placement import STATE_FOLDER
 from overweave.agent.readiness.waiting import Expectation, await_container
+from overweave.agent.runtime.start_errors import redact_start_error
 
 from .frames import Failure
 from .overrides import override_services
@@ -23,14 +24,30 @@ def start_containers(project: HostProject, service: str, restarts: bool, seconds
     """Start or restart a service's containers and no others, and wait for them."""
     ids = [entry["Id"] for entry in project.list_entries([service])]
     try:
+        _run_verb_unpinning(project, service, ids, restarts=restarts)
+    except Failure as e:
+        raise _hide_secrets_of(project, ids, e) from None
+    role = JOB if service in project.record["placement"]["jobs"] else ""
+    for container_id in ids:
+        await_container(project, container_id, service, Expectation(role), seconds)
+
+
+def _hide_secrets_of(project: HostProject, ids: list[str], failure: Failure) -> Failure:
+    """Return a failure without the secrets of containers. Docker's error may quote a command, and the tool
+    has not read the project's variables."""
+    message, output, hint = (*failure.args, "", "")[:3]
+    for container in filter(None, (project.engine.get(f"/containers/{key}/json") for key in ids)):
+        output = redact_start_error(output, container)
+    return Failure(message, output, hint)
+
+
+def _run_verb_unpinning(project: HostProject, service: str, ids: list[str], *, restarts: bool) -> None:
+    try:
         _run_verb(project, service, ids, restarts=restarts)
     except Failure:
         if not Pinner(project).unpin_refused(project.list_entries([service])):
             raise
         _run_verb(project, service, ids, restarts=False)
-    role = JOB if service in project.record["placement"]["jobs"] else ""
-    for container_id in ids:
-        await_container(project, container_id, service, Expectation(role), seconds)
 
 
 def _run_verb(project: HostProject, service: str, ids: list[str], *, restarts: bool) -> None:

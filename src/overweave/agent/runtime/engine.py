@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.linux.commands import run_command
 from overweave.agent.model.records import load_json_text
-from overweave.agent.model.secret_values import pick_container_secrets, pick_secrets, redact_secrets
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -100,16 +99,8 @@ class EngineClient:
                 stream.close()
 
 
-def describe_start_error(container: Any) -> str:
-    """Return the error of an inspected container's failed start in 300 characters, without its secrets. The
-    reason is at the end."""
-    if not (error := container["State"]["Error"]):
-        return ""
-    config = container["Config"]
-    program = "".join((config.get("Entrypoint") or config.get("Cmd") or [])[:1])
-    # Docker quotes a whole command line that was given as the program, with whatever went into it.
-    arguments = pick_secrets({"secret": program.partition(" ")[2]})
-    error = redact_secrets(error, pick_container_secrets(config, {}, ()) | arguments)
+def shorten_start_error(error: str) -> str:
+    """Return the error of a container's failed start in 300 characters. Its reason is at the end."""
     error = re.sub(r"([0-9a-f]{12})[0-9a-f]{52}", r"\1", error)
     return error if len(error) <= 300 else f"...{error[-297:]}"
 

@@ -6,7 +6,7 @@ import subprocess
 
 from overweave.agent.health.containers import is_frozen
 from overweave.agent.health.crashes import Exit, estimate_runs, parse_exits
-from overweave.agent.runtime.engine import describe_start_error
+from overweave.agent.runtime.engine import shorten_start_error
 from overweave.lab.waiting import wait_for
 
 
@@ -33,9 +33,8 @@ def test_unknown_runs_come_from_the_journal_and_else_from_the_average():
 
 def test_long_start_error_keeps_its_reason():
     error = f"{'failed to set up: ' * 30}endpoint {'ab' * 32}: port is already allocated"
-    described = describe_start_error({"State": {"Error": error}, "Config": {}})
-    assert described.endswith("endpoint abababababab: port is already allocated")
-    assert len(described) <= 300
+    assert shorten_start_error(error).endswith("endpoint abababababab: port is already allocated")
+    assert len(shorten_start_error(error)) <= 300
 
 
 def test_server_is_frozen_only_with_its_workers():

@@ -10,7 +10,7 @@ import pytest
 from overweave.agent.model.secret_values import redact_secrets
 from overweave.agent.project.container_files import MAX_ENTRIES
 from overweave.agent.project.evidence import hide_secrets
-from overweave.agent.runtime.engine import describe_start_error
+from overweave.agent.runtime.start_errors import describe_start_error
 
 AWKWARD = "Zx9$q'w\"e\\r <ü>/Kp7"
 
