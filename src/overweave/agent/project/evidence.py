@@ -2,27 +2,30 @@
 
 from __future__ import annotations
 
-import subprocess
 from typing import Any
 
 from overweave.agent.model.secret_values import redact_output
 
 from .container_files import Unreadable
 from .container_secrets import collect_secrets
-from .project import run_program
+from .project import run_for_tail
 
 
 def read_last_words(container: Any, lines: int) -> str:
     """Return the last lines of an inspected container's log, and the output of a failing health check."""
-    # Docker counts the pieces of a long line, so the first one may begin in the middle of a secret.
-    log = run_program("", "docker", "logs", f"--tail={lines + 1}", container["Id"], stderr=subprocess.STDOUT)
-    log = "\n".join(log.rstrip("\n").split("\n")[-lines:])
     checks = (container["State"].get("Health") or {}).get("Log") or []
-    parts = [hide_secrets(log, container).rstrip()]
+    parts = [hide_secrets(_read_log(container, lines), container).rstrip()]
     for check in (check for check in checks[-1:] if check["ExitCode"]):
         output = hide_secrets(check["Output"], container).strip() or f"exit code {check['ExitCode']}"
         parts += (f"health check: {line}" for line in output.splitlines()[-2:])
     return "\n".join(filter(None, parts))
+
+
+def _read_log(container: Any, lines: int) -> str:
+    """Return the last lines of a container's log; "" if Docker keeps none that it can read."""
+    # Docker counts the pieces of a long line, so the first one may begin in the middle of a secret.
+    code, log = run_for_tail("docker", "logs", f"--tail={lines + 1}", container["Id"])
+    return "" if code else "\n".join(log.rstrip("\n").split("\n")[-lines:])
 
 
 def hide_secrets(text: str, container: Any) -> str:

@@ -43,6 +43,7 @@ if TYPE_CHECKING:
 ENGINE_SECONDS = 120
 OUTPUT_LINES = 15
 CONTENTS_FOLDER = "files"
+TAIL_BYTES = 1 << 16
 ENVIRONMENT = {
     # A relative entry could lead into a container's data. Credential helpers are often in the last, and sudo
     # on RHEL leaves it out.
@@ -257,6 +258,16 @@ def run_program(what: str, *words: str, **options: Any) -> str:
     """Run a program to its end, even if the tool goes away, and return its output."""
     with start_program(what, *words, stdout=subprocess.PIPE, **options) as process:
         return str(process.stdout.read().decode(errors="replace"))
+
+
+def run_for_tail(*words: str) -> tuple[int, str]:
+    """Run a program whose output a container controls. Return its exit code, and the last `TAIL_BYTES` of its
+    output and errors."""
+    tail = b""
+    with start_program("", *words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+        while chunk := process.stdout.read(TAIL_BYTES):
+            tail = (tail + chunk)[-TAIL_BYTES:]
+    return process.returncode, tail.decode(errors="replace")
 
 
 def run_with_progress(what: str, *words: str, folder: str = "/") -> None:

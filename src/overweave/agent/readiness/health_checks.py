@@ -6,11 +6,10 @@ needs Docker 25 and another definition of the container.
 
 from __future__ import annotations
 
-import subprocess
 import time
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.project.project import OUTPUT_LINES, HostProject, start_program
+from overweave.agent.project.project import OUTPUT_LINES, HostProject, run_for_tail
 from overweave.agent.runtime.proxies import has_fleet_socket, is_traefik
 from overweave.agent.runtime.serving import mark_passed, read_passes
 
@@ -59,12 +58,10 @@ class HealthCheck:
         # Docker does not count the time that it takes to start the command.
         limit = ("timeout", "--kill-after=1", f"{self._timeout + 2:.1f}")
         # Like Docker's own check, this has the container's user, folder and environment.
-        command = (*limit, "docker", "exec", self._container_id, *self._command)
-        with start_program("", *command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
-            lines = process.stdout.read().decode(errors="replace").splitlines()[-OUTPUT_LINES:]
-        if process.returncode == TIMED_OUT:
+        code, output = run_for_tail(*limit, "docker", "exec", self._container_id, *self._command)
+        if code == TIMED_OUT:
             return False, "it has timed out"
-        return not process.returncode, "\n".join(lines) or f"exit code {process.returncode}"
+        return not code, "\n".join(output.splitlines()[-OUTPUT_LINES:]) or f"exit code {code}"
 
 
 def read_health(container: Any) -> str:

@@ -137,8 +137,8 @@ def await_container(
             log = read_log(container, early.check)
             raise Failure(f"service {service} {problem.text}{late}", log, problem.hint)
         if is_new and container["State"]["Status"] == "restarting":
-            last_line = "".join(read_last_words(container, 1).splitlines()[:1])
-            send_frame(NOTE, f"{service} has crashed, and Docker tries again: {last_line}")
+            last_line = read_last_words(container, 1).splitlines()[:1]
+            send_frame(NOTE, ": ".join((f"{service} has crashed, and Docker tries again", *last_line)))
         elif now > shown + 5:
             shown = now
             send_frame(BUSY, f"waiting: {service} {problem.text}")

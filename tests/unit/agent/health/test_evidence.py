@@ -10,6 +10,7 @@ import pytest
 from overweave.agent.model.secret_values import redact_secrets
 from overweave.agent.project.container_files import MAX_ENTRIES
 from overweave.agent.project.evidence import hide_secrets
+from overweave.agent.project.project import TAIL_BYTES, run_for_tail
 from overweave.agent.runtime.start_errors import describe_start_error
 
 AWKWARD = "Zx9$q'w\"e\\r <ü>/Kp7"
@@ -100,3 +101,8 @@ def test_error_of_a_start_hides_a_command_line_before_it_is_shortened():
     error = f"unable to start container process: exec: {json.dumps(command)}: executable file not found"
     described = describe_start_error({"State": {"Error": error}, "Config": {"Cmd": [command]}})
     assert described.endswith('exec: "serve [redacted]": executable file not found')
+
+
+def test_output_of_a_program_is_kept_only_to_its_tail():
+    code, tail = run_for_tail("sh", "-c", "head -c 50000000 /dev/zero; echo the reason >&2; exit 3")
+    assert (code, len(tail), tail.lstrip("\0")) == (3, TAIL_BYTES, "the reason\n")
