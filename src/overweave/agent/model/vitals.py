@@ -14,7 +14,18 @@ CYCLE_SECONDS = 10
 """A program that ends with 0 after so long has done a round of its work. Docker draws the same line."""
 RECENT_SECONDS = 900
 """For so long, a crash is worth a warning."""
+KILLED_CODE = 137
 UNKNOWN_CODE = -1
+
+
+def describe_memory_exit(code: int) -> str:
+    """Return how a run has ended in which Docker saw a lack of memory. It says so of any process of the
+    container, also if the others went on for days."""
+    if code == UNKNOWN_CODE:
+        return "exited (a process of it had been killed for lack of memory)"
+    if code == KILLED_CODE:
+        return f"was killed for lack of memory (exit code {code})"
+    return f"exited with code {code} (a process of it had been killed for lack of memory)"
 
 
 class Vitals(NamedTuple):
@@ -88,7 +99,7 @@ class Vitals(NamedTuple):
     def describe_exit(self) -> str:
         """Return how its last run has ended, as in "exited with code 1"."""
         if self.was_out_of_memory:
-            return "was killed for lack of memory"
+            return describe_memory_exit(self.exit_code)
         if self.exit_code == UNKNOWN_CODE:
             return "exited with a code that Docker has forgotten"
         return f"exited with code {self.exit_code}"

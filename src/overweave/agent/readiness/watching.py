@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.vitals import UNKNOWN_CODE, describe_memory_exit
 from overweave.agent.project.frames import BUSY, NOTE, Failure, send_frame
 from overweave.agent.project.project import HostProject, run_program
 from overweave.agent.project.state import parse_time
@@ -76,7 +77,7 @@ class Watch:
             self.sighting["restarts"] = container["RestartCount"]
             return ""
         if state.get("OOMKilled"):
-            return "was killed for lack of memory"
+            return describe_memory_exit(UNKNOWN_CODE if code is None else code)
         return "has crashed" if code is None else f"has exited with code {code}"
 
     def _await_recovery(self, container: Any, problem: str) -> None:

@@ -87,7 +87,14 @@ def test_failed_job_is_a_warning_and_a_project_that_is_down_is_nothing():
         (KILLED, "shop-web-4 exited with code 137"),
         (KILLED._replace(start_error="no network"), "shop-web-4 can't start: no network"),
         (LOOPING, "shop-web-4 was restarted 3 times, and last exited with code 1 after 17 s"),
-        (LOOPING._replace(was_out_of_memory=True), "was killed for lack of memory after 17 s"),
+        (
+            LOOPING._replace(was_out_of_memory=True, exit_code=137),
+            "was killed for lack of memory (exit code 137) after 17 s",
+        ),
+        (
+            LOOPING._replace(was_out_of_memory=True, exit_code=3),
+            "exited with code 3 (a process of it had been killed for lack of memory) after 17 s",
+        ),
     ],
 )
 def test_ailment_names_the_container_and_how_it_has_ended(container, text):
