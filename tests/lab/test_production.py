@@ -294,9 +294,22 @@ def deploy_from_ci(admin):
     assert {*admin.do("systemctl stop visitor; cat /srv/answers").splitlines()} == {"1", "2"}
 
 
+def leave_stale_lock(admin):
+    """Kill a backup. Its lock is still there when the last stage backs up."""
+    admin.do(
+        "systemd-run --unit killed -p EnvironmentFile=/etc/restic.env -E HOME=/root "
+        "sh -c 'sleep 1d | restic backup --stdin'"
+    )
+    admin.await_output("restic list locks --no-lock", "[0-9a-f]{64}")
+    admin.do("systemctl kill --signal=KILL killed")
+    admin.await_output("systemctl is-active killed", "failed")
+    assert "already locked" in admin.run("restic forget --keep-last 9").stderr
+
+
 def back_up_and_restore(admin):
     admin.follow("Back up every night")
     assert admin.count_heartbeats("backup") == 1
+    leave_stale_lock(admin)
     admin.visit("add/late")
     admin.follow("Restore")
     admin.follow("Into a running project")
