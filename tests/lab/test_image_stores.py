@@ -163,3 +163,22 @@ def test_pulled_images_go_with_their_releases_and_a_rollback_pulls_a_pruned_one(
     write_api(shop, f"{name}:5", AFTER_JOB, JOB)
     shop.up("--keep-releases=1").ok()
     assert [len(list_images(number)) for number in (1, 2)] == [1, 1]
+
+
+def test_settings_that_no_dockerfile_writes_give_one_identity_in_both_stores(shop, registry):
+    write_api(shop, f"{registry.name}/unusual")
+    registry.publish_platforms(
+        1,
+        "unusual",
+        ExposedPorts={"8080": {}, "53/UDP": {}},
+        Healthcheck={"Test": ["NONE"], "Interval": 0, "Retries": 0},
+        Env=["A=1", "A=2"],
+        Labels={},
+        Cmd=[],
+        WorkingDir="/app/",
+        StopSignal="9",
+    )
+    shop.on(1, registry.login)
+    shop.up(*shop.place(api=12)).ok()
+    assert read_versions(shop, 1, 2) == "11"
+    assert_settled(shop)

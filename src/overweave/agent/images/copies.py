@@ -11,7 +11,7 @@ from overweave.agent.project.frames import Failure
 from overweave.agent.project.project import HostProject, receive_input
 
 from .identity import digest_content, inspect_image, list_layers, list_references, list_tags, read_image
-from .making import pull_by_digest, record_build, tag_image
+from .making import accept_content, pull_by_digest, record_build, tag_image
 from .store import is_whole
 
 
@@ -68,7 +68,7 @@ def receive_image(
     # The containerd store reports that it can't unpack an image, and exits with 0.
     loaded = "Error unpacking" not in output and re.search(r"Loaded image(?: ID)?: (\S+)", output)
     image = inspect_image(project, loaded[1]) if loaded else None
-    if not image or image.content != wanted["content"]:
+    if not image or not accept_content(project, image, wanted["content"]):
         if skipped:
             return False
         raise Failure(f"{failure}: the copy differs from its source", output)

@@ -12,12 +12,13 @@ from overweave.agent.model.releases import (
     TAG_REPOSITORIES,
     collect_image_contents,
     list_versions,
+    make_release_tag,
     spell_former_tag,
 )
 from overweave.agent.project.project import HostProject
 from overweave.agent.project.state import parse_time
 
-from .store import read_raw_config, uses_containerd
+from .store import read_classic_config, read_raw_config, uses_containerd
 
 SETTINGS = (
     *("Cmd", "Entrypoint", "Env", "ExposedPorts", "Healthcheck", "Labels", "OnBuild", "Shell"),
@@ -33,15 +34,35 @@ def read_image(project: HostProject, name: str) -> Any:
         image = project.engine.get(f"/images/{former}/json")
     if not image:
         return None
-    # Engines before 25 have this field, and drop some settings: a check's start interval, for one.
-    if image["Architecture"] and "VirtualSize" not in image:
-        return image
-    architecture = image["Architecture"] or ARCHITECTURES.get(os.uname().machine, "")
-    if not (raw := read_raw_config(project, image["Id"], architecture)):
+    corrected = {**image, **_read_corrections(project, image)}
+    if corrected == image:
         return image
     # A release of an earlier build may know the image only by what the engine says.
-    is_known = digest_content(image) in collect_image_contents(list_versions(project.record["history"]))
-    return image if is_known else {**image, **_describe_raw_config(raw)}
+    content = digest_content(image)
+    is_known = content in collect_image_contents(list_versions(project.record["history"]))
+    return image if is_known or make_release_tag(project.name, content) in list_tags(image) else corrected
+
+
+def _read_corrections(project: HostProject, image: Any) -> dict[str, Any]:
+    """Return the fields of an image that its engine may have left out or rewritten, as its builder wrote
+    them."""
+    architecture = image["Architecture"] or ARCHITECTURES.get(os.uname().machine, "")
+    # Engines before 25 have this field, and drop some settings: a check's start interval, for one.
+    if not image["Architecture"] or "VirtualSize" in image:
+        raw = read_raw_config(project, image["Id"], architecture)
+        return _describe_raw_config(raw) if raw else {}
+    # From 29 on, Docker's own store turns the port 8080 into 8080/tcp, and 53/UDP into 53/udp.
+    driver = image.get("GraphDriver") or {}
+    if not (image["Config"] or {}).get("ExposedPorts") or driver.get("Name") in (None, "overlayfs"):
+        return {}
+    # The engine would name its folder, too, but first waits for a swarm's leader.
+    root = (driver.get("Data") or {}).get("UpperDir", "").rpartition(f"/{driver['Name']}/")[0]
+    if root:
+        raw = read_classic_config(root, driver["Name"], image["Id"])
+    else:
+        raw = read_raw_config(project, image["Id"], architecture)
+    ports = ((raw or {}).get("config") or {}).get("ExposedPorts")
+    return {"Config": {**image["Config"], "ExposedPorts": {port: {} for port in ports}}} if ports else {}
 
 
 def _describe_raw_config(raw: Any) -> dict[str, Any]:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from overweave.agent.model.needs import BuildOrder, HostImage
 from overweave.agent.model.placement import SCRATCH_FOLDER
+from overweave.agent.model.releases import make_release_tag
 from overweave.agent.model.shipping import (
     FileRow,
 )
@@ -15,7 +16,7 @@ from overweave.agent.project.logins import run_with_logins
 from overweave.agent.project.project import HostProject, run_program
 from overweave.agent.project.scratch import receive_scratch_files
 
-from .identity import inspect_image
+from .identity import digest_content, inspect_image
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -50,11 +51,22 @@ def pull_by_digest(
         except Failure as e:
             failure = e
             continue
-        if content in ("", image.content):
+        if not content or accept_content(project, image, content):
             tag_image(project, image.id, tag)
             return
         failure = Failure(f"the registry has another image as {reference} than the one that is needed")
     raise failure
+
+
+def accept_content(project: HostProject, image: HostImage, content: str) -> bool:
+    """Return whether an image that has arrived has a content. If an earlier build has recorded that content
+    as the engine spells it, give the image the release's tag, by which this host then knows it so, too."""
+    if image.content == content:
+        return True
+    if not image.id or digest_content(project.engine.get(f"/images/{image.id}/json")) != content:
+        return False
+    tag_image(project, image.id, make_release_tag(project.name, content))
+    return True
 
 
 def _pull_name(project: HostProject, name: str, platform: str) -> HostImage:

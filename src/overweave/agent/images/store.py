@@ -86,7 +86,12 @@ def read_raw_config(project: HostProject, image_id: str, architecture: str) -> A
         stored = read_stored_image(project, image_id, architecture)
         return stored.config if stored else None
     info = _read_engine_info(project)
-    folder = f"{info['DockerRootDir']}/image/{info['Driver']}/imagedb/content"
+    return read_classic_config(info["DockerRootDir"], info["Driver"], image_id)
+
+
+def read_classic_config(root: str, driver: str, image_id: str) -> Any:
+    """Return an image's configuration from Docker's own store; None if it can't be read."""
+    folder = f"{root}/image/{driver}/imagedb/content"
     with contextlib.suppress(OSError, ValueError), open(f"{folder}/{image_id.replace(':', '/')}") as file:
         return json.load(file)
     return None
