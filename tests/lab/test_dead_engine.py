@@ -44,3 +44,21 @@ def test_corrupt_raft_log_is_reported_and_printed_fix_restores_manager(tmp_path)
         bed.do("host3", CREATE_STALE_VXLAN_DEVICE)
         assert "remove vxlan device vx-001001-" in bed.fab("repair", "--yes").ok().out
         bed.prove(ALL_PAIRS_GREEN)
+
+
+def test_lines_of_containers_in_the_engines_journal_are_not_read_as_its_own(tmp_path):
+    with swarms.create_swarm_bed("28", tmp_path) as bed:
+        bed.deploy().ok()
+        bed.do("host3", f"docker run --rm --log-driver journald {bed.image} echo 'panic: leak1'")
+        wait_for(lambda: "leak1" in bed.do("host3", "journalctl -u docker -o cat"), 60, "the line")
+        reports = [bed.fab("doctor", "-v")]
+        bed.do(
+            "host3",
+            "systemctl stop docker.socket; systemctl kill --signal=KILL docker; systemctl stop docker",
+        )
+        reports.append(bed.fab("doctor", "-v"))
+        logs = "".join(path.read_text() for path in bed.home.rglob("*.log"))
+        assert "leak1" not in logs + "".join(report.out + report.err for report in reports)
+
+        bed.do("host3", "echo '{\"unheard-of\": 1}' > /etc/docker/daemon.json; systemctl start docker || :")
+        assert "unheard-of" in bed.fab("doctor").out

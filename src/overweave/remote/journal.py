@@ -24,7 +24,10 @@ _SCRIPT = """\
 notes=$1 seconds=$2 lately_mark=$3 log_mark=$4 ended_mark=$5 unit_file=$6 unit=$7
 began=$(stat -c %Y "$notes/take-back") lately=$(($(date +%s) - 15))
 [ "$lately" -gt "${began:-0}" ] || lately=$began
-engine() { journalctl -u docker -o cat --no-pager -n 300 "$@" 2> /dev/null; }
+engine() { # without the containers' lines, which the log drivers journald and syslog add to the unit
+  journalctl -o cat --no-pager -n 300 "$@" \\
+    _SYSTEMD_UNIT=docker.service _TRANSPORT=stdout + _PID=1 UNIT=docker.service 2> /dev/null
+}
 inspect() { timeout "$seconds" docker inspect --type container -f "$@" 2> /dev/null; }
 container_waits() { inspect '{{.State.Restarting}}' "$store" | grep -q true; }
 service_waits() { systemctl show -p SubState "$unit" | grep -q =auto-restart; }

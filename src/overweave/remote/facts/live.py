@@ -25,14 +25,15 @@ from .net.namespaces import Namespace
 NAMED_NETNS_GLOB = "/run/netns/*"
 """Namespaces that a user named, or that a killed program left."""
 _JOURNAL_SCRIPT = """\
-journal() { journalctl -o cat --no-pager "$@" 2> /dev/null; }
+# With the log drivers journald and syslog, the engine's other transports have the containers' lines.
+journal() { journalctl -o cat --no-pager _TRANSPORT=stdout "$@" 2> /dev/null; }
 if [ "$(systemctl show -p ActiveState --value "$1")" = active ]; then
   # An earlier engine may have had the same PID. systemd has had invocation IDs since version 232.
   run=$(systemctl show -p InvocationID --value "$1")
   journal "_PID=$(systemctl show -p MainPID --value "$1")" ${run:+"_SYSTEMD_INVOCATION_ID=$run"} -n 2000 |
     tail -c 150000
 else
-  journal -u "$1" -n 50 | awk '
+  journal "_SYSTEMD_UNIT=$1" + _PID=1 "UNIT=$1" -n 50 | awk '
     /: (Succeeded|Deactivated successfully)[.]$/ { said = ""; next }
     { said = said $0 "\\n" }
     END { printf "%s", said }'

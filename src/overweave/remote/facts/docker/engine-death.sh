@@ -25,7 +25,8 @@ fi
 timeout 5 journalctl --sync > /dev/null 2>&1
 # Only the journal says whether it is up again: it may have ended since its state was read.
 # After a fatal error Go prints the stacks of all goroutines.
-journalctl -b -u "$1" -o cat --no-pager -n 20000 2> /dev/null | awk -v unit="$1" -v again="$again" '
+# With the log drivers journald and syslog, the unit also has the containers' lines, and their secrets.
+journalctl -b -o cat --no-pager -n 20000 "_SYSTEMD_UNIT=$1" _TRANSPORT=stdout + _PID=1 "UNIT=$1" 2> /dev/null | awk -v unit="$1" -v again="$again" '
   /^Starting / { fatal = last = ""; next }
   /^Started |Daemon has completed initialization/ { cause = ""; next }
   /: (Succeeded|Deactivated successfully)[.]$/ { cause = fatal = ""; deaths = 0; next }
