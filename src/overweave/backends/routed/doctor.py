@@ -27,7 +27,6 @@ from . import policy, slices
 from .clones import has_named_twin
 from .deploy import plan_agent_update
 from .facts.routed import CONFIG, GATE, GATE_FILE, KEY, NAME, POLICY, PROGRAM, START, RoutedFacts
-from .steps.policy import render_gate_unit
 
 RECONNECT_SECONDS = 7.0
 """An agent calls a silent peer every five seconds."""
@@ -141,10 +140,7 @@ def check_policies(live: Live, places: Places) -> Iterator[Fault]:
             elif agent.revision < policy.get_newest_revision(facts.fleet, facts.hosts):
                 message += ": the host is outdated, or somebody has edited its file"
             finding = error("policy.differs", message, fix=DEPLOY_HINT, host=name)
-        elif (
-            agent.gate_enabled
-            and agent.digests.get(GATE_FILE) == sha256(render_gate_unit().encode()).hexdigest()
-        ):
+        elif agent.gate_enabled and agent.digests.get(GATE_FILE) in policy.list_gate_digests():
             continue
         else:
             message = f"{GATE} is missing, changed or disabled"

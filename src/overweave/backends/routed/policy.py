@@ -21,6 +21,7 @@ from overweave.agent.model.policy import (
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
 from overweave.core.printable import to_safe_line
+from overweave.core.shell_starts import start_shells_directly
 from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.preflight.kernel import advise_modules
 from overweave.remote.facts.docker.engine import Container
@@ -72,12 +73,18 @@ def _list_newest_policies(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> list[
     return sorted(counts, key=lambda rules: (rules == DENY_ALL_RULES, -counts[rules]))
 
 
+def list_gate_digests() -> list[str]:
+    """Return the digests with which the gate's unit needs no update."""
+    unit = render_gate_unit()
+    return [hashlib.sha256(text.encode()).hexdigest() for text in (unit, start_shells_directly(unit))]
+
+
 def plan_policy_changes(facts: FleetFacts) -> dict[str, SetPolicy]:
     """Return a step for each host that does not have the wanted policy."""
     rules = resolve_wanted_rules(facts.fleet, facts.hosts)
     text = format_policy_file(rules) if rules else ""
-    files = {POLICY: text, GATE_FILE: render_gate_unit()} if rules else {}
-    wanted_digests = {path: hashlib.sha256(content.encode()).hexdigest() for path, content in files.items()}
+    digest = hashlib.sha256(text.encode()).hexdigest()
+    accepted_digests = [{POLICY: digest, GATE_FILE: gate} for gate in list_gate_digests()] if rules else [{}]
     running = [
         (host, attached.name, terms) for host, attached, terms in _list_attached(facts) if attached.running
     ]
@@ -91,7 +98,7 @@ def plan_policy_changes(facts: FleetFacts) -> dict[str, SetPolicy]:
         installed_digests = {
             path: agent.digests[path] for path in (POLICY, GATE_FILE) if path in agent.digests
         }
-        if installed_digests != wanted_digests or (
+        if installed_digests not in accepted_digests or (
             rules and (not agent.gate_enabled or agent.revision != revision)
         ):
             why = _describe_policy_change(agent.policy, rules)

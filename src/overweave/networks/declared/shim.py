@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 
 from overweave.core.declared_networks import DEFAULT_MODES, WantedNetwork
+from overweave.core.shell_starts import is_as_wanted
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.declared_networks import UNITS_FOLDER, make_shim_unit_name
 from overweave.remote.steps import InstallUnit, RemoveUnit
@@ -24,9 +25,9 @@ After=network-online.target docker.service
 [Service]
 Type=oneshot
 RemainAfterExit=yes
-ExecStartPre=-/bin/sh -c 'ip link delete {device} 2> /dev/null'
-ExecStart=/bin/sh -ec '{commands}'
-ExecStop=-/bin/sh -c 'ip link delete {device}'
+ExecStartPre=-/usr/bin/env sh -c 'ip link delete {device} 2> /dev/null'
+ExecStart=/usr/bin/env sh -ec '{commands}'
+ExecStop=-/usr/bin/env sh -c 'ip link delete {device}'
 
 [Install]
 WantedBy=multi-user.target
@@ -70,7 +71,7 @@ def plan_shim_install(network: WantedNetwork, host: HostFacts, *, recreated: boo
     """
     wanted, existing = render_shim_unit(network, host.name), host.notes.shims.get(network.name, "")
     is_running = network.name in host.notes.run
-    if existing == wanted and is_running and not recreated:
+    if is_as_wanted(existing, wanted) and is_running and not recreated:
         return []
     why = "it lets the host reach its own containers"
     if existing and existing != wanted:

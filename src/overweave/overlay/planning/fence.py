@@ -12,6 +12,7 @@ from overweave.core.command import Change, change_script
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.render import read_bundled_script, render_template
+from overweave.core.shell_starts import are_as_wanted
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.fence import CHAIN, FOLDER, SCRIPT, UNIT, UNIT_FILE, Fence
@@ -66,7 +67,7 @@ def _describe_gap(fence: Fence, wanted: Collection[str]) -> str:
     """Say how a host's fence differs from a whole one against these addresses; "" if it does not."""
     if let_in := {*wanted} - fence.dropped:
         return f"its kernel has no fence against the gossip of {abbreviate_names(sorted(let_in))}"
-    if fence.files != render_fence_files(wanted):
+    if not are_as_wanted(fence.files, render_fence_files(wanted)):
         return "its fence is of another version, or was edited"
     parts = {
         f"the right rules in the chain {CHAIN}": fence.in_chain == {*wanted},

@@ -10,6 +10,7 @@ from ipaddress import IPv4Interface
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.render import read_bundled_script, render_template
+from overweave.core.shell_starts import are_as_wanted
 from overweave.overlay.interface.lookup import serves_other_network
 from overweave.overlay.planning.phases import make_plan_of
 from overweave.overlay.required_ports import get_vxlan_udp_port, list_required_ports
@@ -142,7 +143,7 @@ def install_tunnels(deployment: TunnelDeployment) -> Stage:
         tunnel, files = host.tunnel, deployment.render_host_files(name)
         if not tunnel.files:
             why = f"{INSTALL_REASON}; {USER_SPACE_WARNING}" if is_userspace_tunnel(host) else INSTALL_REASON
-        elif tunnel.files != files:
+        elif not are_as_wanted(tunnel.files, files):
             why = "it differs from what is wanted"
         elif not tunnel.enabled:
             why = "it is disabled"

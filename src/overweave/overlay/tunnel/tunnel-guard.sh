@@ -133,7 +133,7 @@ up)
   stop
   systemd-run --quiet --no-block --unit=$unit --description="Keep the overlay in its tunnel" \
     --property=Restart=always --property=RestartSec=1 --property=TimeoutStopSec=1 \
-    /bin/sh "$PWD/guard.sh" watch
+    /usr/bin/env sh "$PWD/guard.sh" watch
   ;;
 update) [ ! -d $state ] || locked write ;;
 check)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from overweave.core.frozen import frozen
+from overweave.core.shell_starts import are_as_wanted
 from overweave.remote.steps import InstallUnit, RemoveUnit, Step
 
 
@@ -26,10 +27,11 @@ class InstalledUnit:
 
 def plan_unit_install(host: str, installed: InstalledUnit, wanted: Mapping[str, str], why: str) -> list[Step]:
     """Return the step that writes a unit's ``wanted`` files and enables it, unless both are already done."""
-    if installed.enabled and installed.files == wanted:
+    is_current = are_as_wanted(installed.files, wanted)
+    if installed.enabled and is_current:
         return []
     if installed.files:
-        why = "it differs from what is wanted" if installed.files != wanted else "it is disabled"
+        why = "it is disabled" if is_current else "it differs from what is wanted"
     return [
         InstallUnit(
             host, why, installed.unit, wanted, installed.files, installed.folder, daemon=installed.daemon

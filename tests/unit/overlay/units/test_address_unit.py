@@ -26,7 +26,11 @@ FILES = address_unit.render_unit_files("wg0")
 
 def test_systemd_unit_that_waits_for_host_ip_is_ordered_before_docker():
     unit = FILES[UNIT_FILE]
-    for line in ("Before=docker.service", "WantedBy=docker.service", f"ExecStart=/bin/sh {SCRIPT} wg0"):
+    for line in (
+        "Before=docker.service",
+        "WantedBy=docker.service",
+        f"ExecStart=/usr/bin/env sh {SCRIPT} wg0",
+    ):
         assert f"\n{line}\n" in unit
 
 
