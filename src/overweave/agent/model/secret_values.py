@@ -121,7 +121,7 @@ def _measure_remnant(text: str, spellings: Collection[str]) -> int:
 
 
 def _replace_spans(text: str, spans: Iterable[tuple[int, int]]) -> str:
-    parts = []
+    parts: list[str] = []
     position = 0
     for start, end in sorted(span for span in spans if span[0] < span[1]):
         if start > position or not parts:
