@@ -5,17 +5,28 @@ import subprocess
 import sys
 
 import pytest
+from tests.kernel.project_fleet.disk_history import LAYOUTS, DiskHistory
 from tests.kernel.project_fleet.history import run_history
 from tests.lab.test_released import extract_release
 
 pytestmark = pytest.mark.kernel
 SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "6"))
+DISK_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", len(LAYOUTS)))
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_no_history_breaks_a_promise(project_hosts, seed):
     history = run_history(project_hosts, seed, 30)
     assert not history.broken, "\n".join([*history.log, *history.broken])
+
+
+@pytest.mark.parametrize("seed", range(DISK_SEEDS))
+def test_no_history_on_disks_of_their_own_breaks_a_promise(project_hosts, seed):
+    history = run_history(project_hosts, seed, 12, DiskHistory)
+    log = "\n".join([*history.log, *history.broken])
+    assert not history.broken, log
+    events = ("reboots without its disk", "has its disk again", "is mounted over the data")
+    assert [event for event in events if event not in log] == []
 
 
 @pytest.mark.long

@@ -57,12 +57,13 @@ class Run:
 
 class Clients:
     """``broken`` gets the promises. Without a network, there is nothing to watch. Addresses of the ``untold``
-    projects may have changed behind the product's back. Nothing serves on the ``lost_host``."""
+    projects may have changed behind the product's back. The ``failing_over`` service does not serve on
+    the ``lost_host``. Other services stay placed there, and clients keep their addresses."""
 
     def __init__(self, broken, network=None):
         self.broken, self.network, self.runs = broken, network, []
         self.untold, self.lost_host, self._settled, self._doubts = set(), "", set(), []
-        self._hosts = set()
+        self.failing_over, self._hosts = "", set()
         # Hosts work in parallel.
         self._lock = threading.Lock()
         if network:
@@ -194,7 +195,8 @@ class Clients:
     def _examine_routes(self, project):
         """Examine where the addresses of a project lead that clients on the command's hosts remember."""
         self.untold.discard(project)
-        servers = [run for run in self.runs if run.is_serving and run.host != self.lost_host]
+        lost = (self.lost_host, self.failing_over)
+        servers = [run for run in self.runs if run.is_serving and (run.host, run.container.service) != lost]
         due = {run.service for run in servers if run.project == project and run.host in self._hosts}
         serving = {address: run.service for run in servers for address in run.addresses}
         for client in (run for run in self.living if run.host in self._hosts):
@@ -223,8 +225,8 @@ class Clients:
         for run in (run for run in self.runs if run.project == project):
             run.is_loose |= not (run.is_pinned and keeps_pins)
 
-    def lose_host(self, name):
+    def lose_host(self, name, service=""):
         """Give up a host's containers for a fail-over, though they run on. "" ends that."""
-        self.lost_host = name
+        self.lost_host, self.failing_over = name, service
         for run in (run for run in self.living if run.host == name):
             run.is_given_up = True

@@ -28,16 +28,17 @@ from tests.kernel.project_fleet.compose_files import DockerError
 from tests.kernel.project_fleet.hosts import Host
 from tests.kernel.project_fleet.networks import KINDS, Overlay
 from tests.kernel.project_fleet.operator import (
+    CARE,
     CUT,
     DONE,
     FAILED,
     IS_FORMER,
     REFUSED,
     Operator,
-    list_remedies,
     tool,
 )
 from tests.kernel.project_fleet.promises import ADOPTED_TIME, ROLES
+from tests.kernel.project_fleet.remedies import list_remedies
 
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import OverweaveError
@@ -60,7 +61,7 @@ WEIGHTS = {
 if not IS_FORMER:
     WEIGHTS |= {"run_down": 1, "prune_copies": 1, "run_fail_over": 2, "run_restart": 1}
     WEIGHTS |= {"crash_container": 2, "recreate_by_hand": 2, "run_by_hand": 2, "restart_engine": 1}
-    WEIGHTS |= {"hide_data": 3, "share_data": 2}
+    WEIGHTS |= {"hide_data": 3, "share_data": 2, "lose_host_during_move": 2}
 STATELESS = ("api", "blog")
 
 
@@ -72,14 +73,15 @@ def locate_path(container, path):
 
 
 class History(Operator):
-    """``is_settled`` says that the last command has left the shop whole. ``rejected`` has the versions of the
-    api that were rolled back, and ``drained`` the hosts that the operator has tried to drain. After a
-    rollback of one service or to a number, the history ``has_left_line``: a version that was rolled back in
-    one release may then rightly be part of another."""
+    """``rejected`` has the versions of the api that were rolled back, and ``drained`` the hosts that the
+    operator has tried to drain. After a rollback of one service or to a number, the history
+    ``has_left_line``: a version that was rolled back in one release may then rightly be part of another."""
+
+    weights = WEIGHTS
 
     def __init__(self, hosts, folder, seed):
         super().__init__(hosts, folder / "shop", random.Random(seed))
-        self.is_settled, self.awaits_adoption, self.has_lost_data = False, False, False
+        self.awaits_adoption = self.has_lost_data = False
         self.last_command, self.rejected, self.drained = ["up"], set(), []
         self.has_left_line, self.network = False, None
         if not IS_FORMER:
@@ -91,12 +93,17 @@ class History(Operator):
         write_blog(folder / "blog", 0)
         (self.folder / "www/index.html").write_text("code")
         (self.folder / f"www/upload-{next(self.numbers)}").write_text("upload 0")
+
+    def begin(self):
         if self.random.random() < 0.3:
             self.start_by_hand()
         self.run_up()
 
     def run_events(self, count):
-        for name in self.random.choices(list(WEIGHTS), list(WEIGHTS.values()), k=count):
+        self.play(*self.random.choices(list(self.weights), list(self.weights.values()), k=count))
+
+    def play(self, *events):
+        for name in events:
             if self.broken and not IS_FORMER:
                 break
             getattr(self, name)()
@@ -252,7 +259,7 @@ class History(Operator):
         source = self.checkout.mount.partition(":")[0]
         if source in ("data", "other"):
             return host.engine.create_volume(f"shop_{source}")["Source"]
-        return source if source == "/mnt/pg" else ""
+        return source if source.startswith("/") else ""
 
     def restore_backup(self):
         """Restore a backup on a host, often on that of the last run."""
@@ -295,9 +302,7 @@ class History(Operator):
         (mount,) = container.mounts
         container.is_running, self.is_settled, self.has_lost_data = False, False, True
         if kind == "host":
-            host.wipe()
-            if self.network:
-                self.network.add_hosts([host])
+            self.reinstall_host(host)
         elif kind == "place" and mount["Type"] == "volume":
             host.engine.remove_containers([container.id])
             with contextlib.suppress(Exception):
@@ -305,6 +310,11 @@ class History(Operator):
         else:
             host.do(f"find {mount['Source']} -mindepth 1 -delete")
         self.examine_files(is_allowed=lambda at, path: at is host)
+
+    def reinstall_host(self, host):
+        host.wipe()
+        if self.network:
+            self.network.add_hosts([host])
 
     def take_host_away(self):
         if self.away or self.is_settled:
@@ -314,10 +324,10 @@ class History(Operator):
 
     # Commands.
 
-    def run_change(self, words, cuts=0.3):
+    def run_change(self, words, cuts=0.3, care=CARE):
         """Type a command for the shop with its remedies, and examine what has come of it."""
         was_settled, former = self.is_settled, self.list_versions("api")
-        ending = self.type_command(words, cuts)
+        ending = self.type_command(words, cuts, care)
         if ending != REFUSED and self.task == "rollback" and {"api", "--to"} & {*self.typed}:
             self.has_left_line = True
         if ending != REFUSED and self.task == "up":
@@ -460,19 +470,58 @@ class History(Operator):
             if has_succeeded and unfinished[0].seen in remaining:
                 self.broken.append("the advice of `check` has not helped")
 
-    def run_fail_over(self):
-        """Lose the database's host, restore a backup elsewhere, and let the host return."""
-        if not self.is_settled or len(running := self.list_running("db")) != 1:
+    def lose_host_during_move(self):
+        """Lose the source or the target at any step of the database's move, and go on without it."""
+        source, container = self.find_database()
+        if not source:
             return
-        ((lost, old),) = running
+        target = self.random.choice([host for host in self.hosts if host is not source])
+        lost = self.dying = self.random.choice((source, source, target))
+        move = ["up", f"--place={container.service}={target.name}", "--move-data"]
+        ending = self.run_change(move, cuts=1, care=1)
+        self.dying = None
+        if ending != CUT:
+            return
+        self.log.append(f"{lost.name} has died during the move")
+        if [*self.rows["db"]] != [lost.name]:
+            self.go_on_without(lost, container.service)
+        elif not self.fail_over(lost, container.service):
+            self.broken.append(f"the database can't fail over from {lost.name}, which has its data")
+
+    def go_on_without(self, host, service):
+        """Deploy or try a fail-over while that host of an unfinished move is down which lacks the latest
+        rows, and deploy once it is back."""
+        self.away, self.skips = host, True
+        was_running = self.list_running("db")
+        fail_over = self.prepare_fail_over(host, service, self.random.choice(self.present))
+        self.run_change(self.random.choice((["up"], [*fail_over, "--restore=cat > backup"])), cuts=0, care=1)
+        if was_running and not self.list_running("db"):
+            self.broken.append(f"{self.task} without {host.name} has stopped the database")
+        self.away = None
+        if self.run_change(["up"], cuts=0, care=1) != DONE:
+            self.broken.append(f"the first remedies lead nowhere once {host.name} is back")
+
+    def run_fail_over(self):
+        if self.is_settled and len(running := self.list_running("db")) == 1:
+            ((lost, container),) = running
+            self.fail_over(lost, container.service)
+
+    def prepare_fail_over(self, lost, service, target):
+        """Write a backup whose text is its name, and return the command line without --restore."""
+        name = f"backup-{next(self.numbers)}"
+        (backup := self.folder.with_name(name)).write_text(name)
+        return ["runbook.fail-over", lost.name, service, target.name, str(backup)]
+
+    def fail_over(self, lost, service):
+        """Lose the database's host, restore a backup elsewhere, and let the host return. Return whether the
+        backup was restored."""
         self.away, self.skips, self.is_settled = lost, True, False
         target, before = self.random.choice(self.present), self.list_versions("api")
         self.log.append(f"{lost.name} is lost")
-        self.clients.lose_host(lost.name)
-        name = f"backup-{next(self.numbers)}"
-        (backup := self.folder.with_name(name)).write_text(name)
-        words = ["runbook.fail-over", lost.name, old.service, target.name, str(backup)]
-        self.backup, self.waived = name, {"db"}
+        self.clients.lose_host(lost.name, service)
+        words = self.prepare_fail_over(lost, service, target)
+        name = self.backup = Path(words[-1]).name
+        self.waived = {"db"}
         if self.random.random() < 0.3:
             self.type_command([*words, "--restore=false"], cuts=0)
             if self.task == words[0] and self.list_running("db"):
@@ -490,16 +539,7 @@ class History(Operator):
             self.type_command([tool.CATCH_UP], cuts=0)
             if [host for host, _ in self.list_running("db")] != [target]:
                 self.broken.append(f"{lost.name} returns with its old database")
-
-    def run_plan(self, steps):
-        """Run the steps of a task that is no change, and now and then interrupt them. Return whether all have
-        succeeded."""
-        is_cut = steps and self.random.random() < 0.3
-        cut = (self.random.randrange(len(steps)), self.random.randrange(3)) if is_cut else None
-        with contextlib.suppress(OverweaveError):
-            tool.run_steps(self.present, steps, cut)
-            return True
-        return False
+        return is_done
 
     def run_restart(self):
         if self.is_settled:
@@ -524,25 +564,11 @@ class History(Operator):
             self.rejected.clear()
             self.examine_files(is_allowed=lambda host, path: "/volumes/" in path or "/upload" in path)
 
-    def prune_copies(self):
-        from overweave.projects.data.listing import plan_pruning
 
-        steps = plan_pruning(tool.list_data_rows(self.present)).steps
-        self.log.append(f"prune {[(step.host, step.path) for step in steps]}")
-        self.run_plan(steps)
-        named = {(step.host, step.path) for step in steps}
-        self.examine_files(
-            is_allowed=lambda at, path: any(at.name == h and path.startswith(f"{p}/") for h, p in named)
-        )
-        texts = {text for host in self.hosts for text in host.read_files().values()}
-        for role, found in self.rows.items():
-            if self.is_settled and not all(rows <= texts for rows in found.values()):
-                self.broken.append(f"pruning has taken rows of {role}")
-
-
-def run_history(hosts, seed, events):
+def run_history(hosts, seed, events, kind=History):
     with tempfile.TemporaryDirectory() as folder:
-        history = History(hosts, Path(folder), seed)
+        history = kind(hosts, Path(folder), seed)
+        history.begin()
         history.run_events(events)
     return history
 

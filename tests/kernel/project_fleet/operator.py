@@ -1,7 +1,8 @@
-"""An operator who types commands, is sometimes cut off, and types the remedy of each refusal."""
+"""An operator who types commands, is sometimes cut off, and follows a remedy of each refusal."""
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import re
 import shlex
@@ -9,7 +10,16 @@ from importlib.util import find_spec
 
 from tests.kernel.project_fleet.clients import Clients
 from tests.kernel.project_fleet.commands import open_session
+from tests.kernel.project_fleet.disks import list_missing_disks, read_all_files, uses_disk
 from tests.kernel.project_fleet.promises import ROLES, Witness
+from tests.kernel.project_fleet.remedies import (
+    MOUNT,
+    PRUNE,
+    WAIT,
+    add_options,
+    find_first_remedy,
+    list_remedies,
+)
 
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import ConnectionProblem, OverweaveError, Refused, UsageError
@@ -21,71 +31,109 @@ if IS_FORMER:
 else:
     from tests.kernel.project_fleet import tool
 
-REMEDY = re.compile(r"`(--[^`]+|overweave (?:up|rollback|drain)[^`]*)`")
-NOT_TYPED = re.compile(r"=HOST|--project")
-"""A hint with these needs a host from the operator, or is about another project."""
 MAX_REMEDIES = 6
+CARE = 0 if IS_FORMER else 0.6
+"""The share of commands after whose refusals the operator follows the first remedy, and not just any."""
 DONE, FAILED, CUT, REFUSED = "done", "failed", "cut", "refused"
 
 
-def list_remedies(text):
-    """Return the options and the commands that a text offers, as words."""
-    words = (shlex.split(found) for found in REMEDY.findall(text) if not NOT_TYPED.search(text))
-    return [found[1:] if found[0] == "overweave" else found for found in words]
-
-
-def add_options(words, options):
-    """Return a command line with more options. A --place for a service takes the place of its earlier one."""
-    pairs = list(itertools.pairwise([*options, ""]))
-    placed = {value.partition("=")[0].rpartition("/")[2] for option, value in pairs if option == "--place"}
-    added = [f"{word}={value}" for word, value in pairs if word == "--place"]
-    added += (word for before, word in itertools.pairwise(["", *options]) if "--place" not in (before, word))
-    kept = (
-        w for w in words if not (w.startswith("--place=") and w.split("=")[1].rpartition("/")[2] in placed)
-    )
-    return [*kept, *added]
-
-
 class Operator(Witness):
-    """``cut_step`` is the one in which the last command was cut off, and ``error`` how that has ended."""
+    """``cut_step`` is the one in which the last command was cut off, and ``error`` how that has ended. A
+    cut ends the connection to the ``dying`` host, or else to that of the step. ``is_settled`` says that the
+    last command has left the shop whole."""
 
     def __init__(self, hosts, folder, random):
         super().__init__(hosts)
         self.folder, self.random = folder, random
         self.skips, self.cut_step, self.error, self.typed = False, None, None, []
-        self.clients = Clients(self.broken)
+        self.clients, self.dying = Clients(self.broken), None
+        self.is_settled = False
 
     def open_session(self, progress=lambda host, what: None):
         return open_session(self.present, [self.away.name] if self.away and self.skips else [], progress)
 
-    def type_command(self, words, cuts=0.3):
-        """Run a command, and after each refusal its printed remedy. Return how the last one has ended."""
-        refusals = []
+    def type_command(self, words, cuts=0.3, care=CARE):
+        """Run a command, and after each refusal a printed remedy. Return how the last one has ended."""
+        refusals, owed = [], {}
+        takes_first, given_up = bool(care) and self.random.random() < care, self._list_given_up(words)
         while (ending := self._run_once(words, cuts)) == REFUSED:
             failures = getattr(self.error, "failures", [self.error])
             if refusals and any(isinstance(failure, UsageError) for failure in failures):
                 self.broken.append(f"a printed remedy can't be typed: {self.error}")
                 break
-            ways = [list_remedies(failure.hint) for failure in failures]
+            ways = [self._list_ways(failure.hint, takes_first) for failure in failures]
             if not all(ways) or isinstance(self.error, UsageError):
                 break
             if (words, str(self.error)) in refusals or len(refusals) == MAX_REMEDIES:
                 self.broken.append(f"the printed remedies lead nowhere: {self.error}")
                 break
+            if takes_first and not refusals:
+                owed = {role: rows for role, rows in self.list_owed_rows().items() if role not in given_up}
             refusals.append((words, str(self.error)))
-            words, former = self._choose_remedy(words, ways), str(self.error)
-            if words == refusals[-1][0]:
-                self.broken.append(f"a printed remedy changes nothing: {former}")
-                break
+            words = self._follow_remedies(words, ways)
+        if ending == DONE:
+            self.examine_owed_rows(owed)
         return ending
 
-    def _choose_remedy(self, words, ways):
-        """Return the command line with one of the ways for each failure."""
+    def _list_ways(self, hint, takes_first):
+        """Return the remedies among which the operator chooses."""
+        if not takes_first:
+            return list_remedies(hint)
+        way = find_first_remedy(hint)
+        can_wait = self.away and not self.clients.lost_host
+        is_moot = (way == MOUNT and not list_missing_disks(*self.hosts)) or (way == WAIT and not can_wait)
+        return [way] if way and not is_moot else []
+
+    def _follow_remedies(self, words, ways):
+        """Follow one of the ways for each failure, and return the next command line."""
         for way in map(self.random.choice, ways):
-            if not way[0].startswith("--"):
+            if way == MOUNT:
+                self.mount_disks()
+            elif way == WAIT:
+                self.log.append("all hosts answer again")
+                self.away = None
+            elif way[:2] == PRUNE:
+                self.prune_copies(cuts=0)
+            elif way[0].startswith("--"):
+                words = add_options(words, way)
+            else:
                 return way
-            words = add_options(words, way)
         return words
+
+    def mount_disks(self):
+        """Mount the missing disks, and restart the containers that run on their bare folders."""
+        for disk in list_missing_disks(*self.hosts):
+            host = disk.host
+            self.log.append(f"{host.name} has its disk again")
+            users = [c for c in host.engine.containers if c.is_running and uses_disk(c, disk)]
+            disk.mount()
+            for container in users:
+                host.engine.restart_container(container)
+
+    def run_plan(self, steps, cuts=0.3):
+        """Run the steps of a task that is no change, and now and then interrupt them. Return whether all have
+        succeeded."""
+        is_cut = steps and self.random.random() < cuts
+        cut = (self.random.randrange(len(steps)), self.random.randrange(3)) if is_cut else None
+        with contextlib.suppress(OverweaveError):
+            tool.run_steps(self.present, steps, cut)
+            return True
+        return False
+
+    def prune_copies(self, cuts=0.3):
+        from overweave.projects.data.listing import plan_pruning
+
+        steps = plan_pruning(tool.list_data_rows(self.present)).steps
+        self.log.append(f"prune {[(step.host, step.path) for step in steps]}")
+        self.run_plan(steps, cuts)
+        named = {(step.host, step.path) for step in steps}
+        self.examine_files(
+            is_allowed=lambda at, path: any(at.name == h and path.startswith(f"{p}/") for h, p in named)
+        )
+        texts = {text for host in self.hosts for text in read_all_files(host).values()}
+        for role, found in self.rows.items():
+            if self.is_settled and not all(rows <= texts for rows in found.values()):
+                self.broken.append(f"pruning has taken rows of {role}")
 
     def _run_once(self, words, cuts):
         self.log.append(shlex.join(words))
@@ -136,7 +184,7 @@ class Operator(Witness):
         step = self.cut_step
         if not step or name != step.host or str(what).partition(": ")[0] != str(step).partition(": ")[0]:
             return
-        count = itertools.count()
+        count, name = itertools.count(), self.dying.name if self.dying else name
 
         def count_message(data):
             if next(count) >= messages:
@@ -145,16 +193,21 @@ class Operator(Witness):
 
         next(host for host in self.hosts if host.name == name).on_send = count_message
 
-    def _waive_promises(self, words):
-        """Note what a command's options allow."""
+    def _list_given_up(self, words):
+        """Return the roles that a command's options allow to start without their rows."""
         command = " ".join(words)
         named = re.findall(r"--(?:use-data|start-empty)[= ](?:shop/)?(\w+)", command)
         placed = re.findall(r"--place=(?:shop/)?(\w+)", command)
-        named += (placed if placed and self.task != "drain" else ROLES) if "--leave-data" in words else ()
+        named += (placed if placed and words[0] != "drain" else ROLES) if "--leave-data" in words else ()
         # The reader is tied to web, and sees its data.
-        self.waived |= {ROLES.get(name, "web") for name in named if name in (*ROLES, "reader")}
-        self.waived |= {"web"} if "--replace-files" in command or "--delete-files" in command else set()
+        roles = {ROLES.get(name, "web") for name in named if name in (*ROLES, "reader")}
+        return roles | ({"web"} if "--replace-files" in command or "--delete-files" in command else set())
+
+    def _waive_promises(self, words):
+        """Note what a command's options allow."""
+        self.waived |= self._list_given_up(words)
         # A service without data may start on several hosts.
-        self.waived |= {role for role, rows in self.rows.items() if not any(rows.values()) and "," in command}
+        if any("," in word for word in words):
+            self.waived |= {role for role, rows in self.rows.items() if not any(rows.values())}
         if self.task == "rollback" or "db" in self.waived:
             self.db_versions.clear()

@@ -5,6 +5,7 @@
    writer.
 3. Only `up` runs a job, and only `rollback` gives a database an older version.
 4. No client reaches a database that fails over before it has its backup.
+5. After the first printed remedy of each refusal, a service goes on with every row that is not lost for good.
 """
 
 from __future__ import annotations
@@ -12,9 +13,13 @@ from __future__ import annotations
 import itertools
 import threading
 
+from tests.kernel.project_fleet.disks import read_all_files
+
 ROLES = {"db": "db", "pg": "db", "web": "web"}
 """The services with data."""
 ADOPTED_TIME = 1
+NOT_IN_USE = ("/.overweave-aside/", "/.overweave-unfinished/")
+"""On a disk of its own, other copies lie inside the data's folder."""
 
 
 def is_twin(one, other):
@@ -48,7 +53,7 @@ class Witness:
 
     def examine_files(self, *, is_allowed=lambda host, path: False):
         for host in self.hosts:
-            files = host.read_files()
+            files = read_all_files(host)
             texts, precious = set(files.values()), self.precious[host.name]
             for text in precious.keys() - texts:
                 if not is_allowed(host, path := precious.pop(text)):
@@ -59,11 +64,29 @@ class Witness:
 
     def read_rows(self, host, container):
         files = host.read_files(*(mount["Source"] for mount in container.mounts))
+        files = {path: text for path, text in files.items() if not any(name in path for name in NOT_IN_USE)}
         # A file that `up` has shipped from the checkout has the same text as the adopted one.
         own = (
             text for path, text in files.items() if host.engine.locate(path).stat().st_mtime == ADOPTED_TIME
         )
         return {*own, *(text for text in files.values() if text.startswith("row"))}
+
+    def list_owed_rows(self):
+        """Return, by role, the rows of each instance that counts and whose host still has them."""
+        owed = {role: set() for role in self.rows.keys() - self.waived}
+        for host in self.hosts:
+            texts = {*read_all_files(host).values()}
+            for role in owed:
+                rows = self.rows[role].get(host.name, set())
+                owed[role] |= rows if rows <= texts else set()
+        return owed
+
+    def examine_owed_rows(self, owed):
+        for role, rows in owed.items():
+            found = ((host, c) for host in self.hosts for c in host.engine.containers if c.is_running)
+            seen = [self.read_rows(host, c) for host, c in found if ROLES.get(c.service) == role]
+            if seen and (missing := rows.difference(*seen)):
+                self.broken.append(f"after the first remedy, {role} goes on without {sorted(missing)}")
 
     def list_running(self, role):
         found = ((host, c) for host in self.present for c in host.engine.containers if c.is_running)
@@ -117,7 +140,7 @@ class Witness:
 
     def put_file(self, host, path, kind):
         text = f"{kind} {next(self.numbers)}"
-        file = host.engine.locate(f"{path}/{text.replace(' ', '-')}")
+        file = host.engine.locate(path := f"{path}/{text.replace(' ', '-')}")
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(text)
         self.precious[host.name][text] = path
