@@ -253,7 +253,7 @@ def test_new_mount_over_data_in_use_is_red_and_keeps_old_copies(shop, mount):
 
 
 def test_folder_that_is_mounted_onto_itself_hides_nothing(shop):
-    shop.start("/mnt/pg/main:/data").c.do("mount --bind /mnt/pg /mnt/pg")
+    shop.start("/mnt/pg/main:/data").c.do("cd /mnt/pg; mv main old; cp -a old main; mount --bind . .")
     assert not shop.plan().projects[0].started
 
 

@@ -53,7 +53,14 @@ def test_disk_under_data_is_a_warning_when_nearly_full_and_red_when_full_or_read
     assert judge(shop) == ["error resources.read-only"]
 
 
-@pytest.mark.parametrize("fault", ["umount /mnt/pg; mkdir /mnt/pg/db", "rm -r /mnt/pg/db"])
+@pytest.mark.parametrize(
+    "fault",
+    [
+        "umount /mnt/pg; mkdir /mnt/pg/db",
+        "rm -r /mnt/pg/db",
+        "cp -a /mnt/pg/db /mnt/pg/older; mount --bind /mnt/pg/older /mnt/pg/db",
+    ],
+)
 def test_missing_data_is_red(shop, fault):
     start_on_disk(shop).c.do(fault)
     assert judge(shop) == ["error placement.data"]

@@ -35,9 +35,7 @@ def find_covering_disk(details: CopyDetails, path: str, mounts: Sequence[Mount] 
     if not former or len(mount.point) <= len(former) or not is_within(path, former.rstrip("/")):
         return ""
     # Docker and systemd's sandboxes mount a folder onto itself.
-    is_same_disk = mount.device == find_mount(former, mounts).device
-    is_same = is_same_disk and os.path.exists(path) and os.stat(path).st_ino == details.get("inode")
-    return "" if is_same else mount.point
+    return "" if mount.locate(path) == find_mount(former, mounts).locate(path) else mount.point
 
 
 def forget_disk(project: HostProject, point: str) -> None:

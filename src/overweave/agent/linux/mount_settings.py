@@ -8,7 +8,7 @@ import os
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
-from .mounts import ESCAPE
+from .mounts import unescape_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -37,7 +37,7 @@ def parse_fstab(text: str) -> Iterator[MountSetting]:
     for fields in map(str.split, text.lstrip("\ufeff").splitlines()):
         if len(fields) < 2 or fields[0].startswith("#") or not fields[1].startswith("/"):
             continue
-        point = os.path.normpath(ESCAPE.sub(lambda match: chr(int(match[1], 8)), fields[1]))
+        point = os.path.normpath(unescape_path(fields[1]))
         options = fields[3].split(",") if fields[3:] else []
         yield MountSetting(point, FSTAB, "noauto" not in options or "x-systemd.automount" in options)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -13,13 +14,24 @@ ESCAPE = re.compile(r"\\([0-7]{3})")
 
 class Mount(NamedTuple):
     """A mounted file system. ``is_read_only`` is about all of it, whatever this one mount allows.
-    ``is_deleted`` means that the folder which was mounted has been removed since."""
+    ``is_deleted`` means that the folder which was mounted has been removed since. ``root`` is that
+    folder's path within the file system."""
 
     point: str = "/"
     kind: str = ""
     device: str = ""
     is_read_only: bool = False
     is_deleted: bool = False
+    root: str = "/"
+
+    def locate(self, path: str) -> tuple[str, str]:
+        """Return the device and the path in its file system to which a path leads through this mount."""
+        return self.device, os.path.normpath(os.path.join(self.root, os.path.relpath(path, self.point)))
+
+
+def unescape_path(field: str) -> str:
+    """Return the path in a field of the table of mounts, or of fstab."""
+    return ESCAPE.sub(lambda match: chr(int(match[1], 8)), field)
 
 
 def list_mounts(process: int | str = "self") -> list[Mount]:
@@ -27,11 +39,11 @@ def list_mounts(process: int | str = "self") -> list[Mount]:
     mounts = []
     with open(f"/proc/{process}/mountinfo", encoding="utf-8", errors="surrogateescape") as file:
         for fields in map(str.split, file):
-            point = ESCAPE.sub(lambda match: chr(int(match[1], 8)), fields[4])
+            root, point = map(unescape_path, fields[3:5])
             # After an error, ext4 says the latter since Linux 6.15.
             is_read_only = not {"ro", "emergency_ro"}.isdisjoint(fields[-1].split(","))
             kind = fields[fields.index("-") + 1]
-            mounts.append(Mount(point, kind, fields[2], is_read_only, fields[3].endswith("//deleted")))
+            mounts.append(Mount(point, kind, fields[2], is_read_only, root.endswith("//deleted"), root))
     return mounts
 
 

@@ -289,7 +289,9 @@ def _forget_disk(c: FleetContext, options: Options, address: str) -> None:
     with start_run(c, options, skip_unreachable=True) as run:
         host, point = find_host_name("--forget-disk", word, run.session.fleet), f"/{rest.strip('/')}"
         plan = plan_forgetting(group_by_project({host: survey_host(run.session, host)}), host, point)
-        preview = Text(f"{'some' if plan else 'no'} project has had data on the disk at {point} of {host}")
+        preview = Text(
+            "\n".join(map(str, plan.steps)) or f"no project has recorded a disk at {point} of {host}"
+        )
         report = build_json_report("data", data=[])
         if run.confirm_plan(plan, f"This gives up the disk at {point} of {host}.", preview, report):
             run.gather(gather_facts)

@@ -11,6 +11,7 @@ from overweave.agent.model.data_keys import (
     VOLUME,
     parse_key,
 )
+from overweave.agent.model.health import COVERED_DATA
 from overweave.agent.model.placement import LEFT, PARTIAL, TOUCHED, DataPlace
 from overweave.core.wording import format_time
 from overweave.projects.survey.facts import DataState, States
@@ -78,6 +79,8 @@ def join_hosts(copies: Iterable[Copy], separator: str = ", ") -> str:
 
 def describe_gap(copy: Copy) -> str:
     """Say what a service would miss on a copy that is not the valid one."""
+    if copy.data.loss.startswith(COVERED_DATA):
+        return "as the new disk has it, without the data under that"
     if copy.state is State.LOST:
         return "without the data that it had there"
     if not (until := copy.data.current_until):

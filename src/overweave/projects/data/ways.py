@@ -128,7 +128,8 @@ def _list_repairs(case: Case) -> Iterator[Way]:
     for copy in lost:
         if copy.data.loss.startswith(COVERED_DATA):
             point = quote(copy.data.loss.removeprefix(COVERED_DATA).strip())
-            yield Way(Rank.REPAIR, f"unmount that disk, with `umount {point}` on {copy.host}, {again}")
+            text = f"unmount that disk, with `umount {point}` on {copy.host}, restart the service, {again}"
+            yield Way(Rank.REPAIR, text)
         elif not copy.data.missing_disk:
             yield Way(Rank.REPAIR, f"mount its disk or restore its data on {copy.host}, {again}")
     for copy in (copy for copy in (*lost, *case.unmounted) if copy.data.missing_disk):
