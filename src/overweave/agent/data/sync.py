@@ -47,7 +47,6 @@ shell, so that has to end when the daemon does."""
 PROGRESS = re.compile(rb"\s*(\d+) +\d+% ")
 IS_PARTIAL, HAS_VANISHED = 23, 24
 """Exit codes that a changing source causes. Only the comparison after the last pass decides."""
-LACKS_ATTRIBUTES = re.compile(r".*setxattr.*Operation not supported.*")
 MAX_FUZZY_FILES = 10_000
 """To find a renamed file, rsync compares each new name with all others in its folder."""
 
@@ -129,10 +128,10 @@ def _judge_pass(path: str, status: int, output: str) -> None:
     if "No space left" in output or "quota exceeded" in output:
         shutil.rmtree(locate_unfinished(path), ignore_errors=True)
         raise Failure(f"{path} can't be written", output)
-    if refusal := LACKS_ATTRIBUTES.search(output):
+    if refusals := [line for line in output.splitlines() if "setxattr" in line and "not supported" in line]:
         raise Failure(
             f"the file system of {path} can't keep the data's ACLs or extended attributes",
-            refusal[0],
+            refusals[0],
             "turn those on there, or remove them from the data with `setfacl -b` or `setfattr -x`",
         )
     if status not in (0, IS_PARTIAL, HAS_VANISHED):
