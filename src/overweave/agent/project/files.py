@@ -8,6 +8,7 @@ import shutil
 import stat
 from typing import TYPE_CHECKING
 
+from overweave.agent.data.exposed_files import ChangedFile, list_exposed
 from overweave.agent.model.data_keys import (
     PATH,
     parse_key,
@@ -46,7 +47,6 @@ from overweave.agent.model.shipping import (
     list_writable,
 )
 
-from .exposed_files import ChangedFile, list_exposed
 from .file_actions import choose_actions, describe_circumstances, enter_parent, examine_file
 from .frames import NEED, NOTE, Failure, read_chunks, send_frame
 from .origins import WRITTEN, choose_aside_name, has_own_data, is_of_earlier_release, read_signature

@@ -14,6 +14,7 @@ import subprocess
 import time
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.data.exposed_files import ChangedFile, cover_files, read_shipped_file
 from overweave.agent.model.file_stamps import DigestCache
 from overweave.agent.model.placement import (
     ROOT,
@@ -33,7 +34,6 @@ from overweave.agent.model.shipping import (
 from overweave.agent.runtime.engine import SOCKET, EngineClient
 from overweave.agent.runtime.serving import read_passes
 
-from .exposed_files import ChangedFile, cover_files, read_shipped_file
 from .frames import BUSY, CHUNK_BYTES, DATA, END, Failure, read_chunks, send_frame
 from .state import get_label, list_entries, read_record
 

@@ -7,6 +7,7 @@ import os
 from typing import TYPE_CHECKING
 
 from overweave.agent.addresses.requests import forget_addresses
+from overweave.agent.data.exposed_files import ChangedFile
 from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import (
     ARRIVED,
@@ -22,7 +23,6 @@ from overweave.agent.model.placement import (
 )
 from overweave.agent.runtime.serving import hide_containers
 
-from .exposed_files import ChangedFile
 from .files import delete_unused_files
 from .frames import NOTE, send_frame
 from .inspection import digest_inputs

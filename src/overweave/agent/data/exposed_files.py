@@ -14,8 +14,7 @@ import tempfile
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.shipping import CONTROL, list_scopes
-
-from .frames import Failure
+from overweave.agent.project.frames import Failure
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterator, Mapping
