@@ -154,10 +154,8 @@ def test_labels_of_selinux_are_neither_compared_nor_removed_if_the_source_has_no
 def test_target_that_cannot_keep_attributes_is_refused_before_the_stop(shop):
     shop.start().b.do("mkdir -p /srv/docker; mount -t ramfs none /srv/docker")
     os.setxattr(shop.c.engine.locate(f"{VOLUME}/row"), ACCESS, make_acl(33))
-    steps = shop.plan(MOVE).plan.steps
-    # ramfs reports no room.
     with pytest.raises(OverweaveError, match=r"(?s)can't keep the data's ACLs.*row"):
-        tool.run_steps(shop.hosts, [step for step in steps if "fits" not in str(step)])
+        shop.up(MOVE)
     assert shop.list_databases() == {"c": ["row"]}
 
 

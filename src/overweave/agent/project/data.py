@@ -57,6 +57,8 @@ if TYPE_CHECKING:
 
 SPARE_SHARE, SPARE_BYTES = 0.05, 1 << 30
 """A copy leaves the lesser of the two free, for whatever else writes to its disk."""
+UNLIMITED_BYTES = 1 << 60
+"""The room on a file system that reports no size at all, as some of FUSE do."""
 
 
 class SourceData(TypedDict):
@@ -79,6 +81,8 @@ def measure_size(path: str) -> int:
 def measure_room(path: str) -> tuple[int, int]:
     """Return the free bytes on the disk of a path that exists, and how many of them a copy must leave."""
     usage = shutil.disk_usage(path)
+    if not usage.total:
+        return UNLIMITED_BYTES, 0
     return usage.free, min(SPARE_BYTES, int(SPARE_SHARE * usage.total))
 
 
