@@ -1,4 +1,4 @@
-"""`maintain-host --run` on Ubuntu, where an upgrade restarts units and makes systemd execute itself anew."""
+"""Upgrades on Ubuntu, where they restart units and make systemd execute itself anew."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def site(tmp_path_factory):
     with create_project_bed(CURRENT, tmp_path_factory.mktemp("patching"), ["ubuntu"]) as bed:
         site = Project(bed, "site")
         site.write({"compose.yaml": SERVER + "services: {web: {<<: *server, command: sleep 1d}}"})
-        site.up("--open-firewall", *site.place(web=3)).ok()
+        site.up("--open-firewall", "--encrypt", "--monitor", *site.place(web=3)).ok()
         birds.add_apt_source(bed, "host3", "libc-bin")
         site.on(3, "apt-get -qq update")
         yield site
@@ -60,3 +60,11 @@ def test_question_to_systemd_gets_its_answer_while_systemd_executes_itself_anew(
         script = f"{ASK_SYSTEMD}systemctl daemon-reexec & while {ask}; kill -0 $!; do :; done"
         answers = site.on(3, script).split()
         assert (set(answers[::2]), set(answers[1::2])) == ({"active"}, {"inactive"})
+
+
+def test_unattended_upgrade_restarts_units_of_ours_but_no_container(site):
+    """Docker requires some of our units, and would restart with them."""
+    with site.expect_restarts():
+        restarted = site.on(3, f"DEBIAN_FRONTEND=noninteractive {UPGRADE} 2>&1")
+        assert "overweave-monitor.service" in restarted
+        wait_for(lambda: site.bed.run("check", *site.hosts).status == 0, 180, "a green check")
