@@ -233,6 +233,14 @@ def test_archive_of_a_single_file_stands_for_that_file(pack):
         judge(pack(HALF))
 
 
+def test_folder_with_one_empty_file_is_a_whole_backup():
+    with zipfile.ZipFile(packed := io.BytesIO(), "w") as archive:
+        archive.mkdir("uploads")
+        archive.writestr("uploads/.gitkeep", "")
+    assert judge(packed.getvalue()).has_end
+    assert judge(pack_tar(b"")).has_end
+
+
 def test_unknown_wrapper_is_not_taken_for_the_dump_that_shows_in_it():
     assert not judge(b"\x02\x21\x4c\x18\x10\x31\0\0" + HALF).has_end
 

@@ -28,12 +28,13 @@ def judge_tar(content: Content, judge_inner: Judge) -> Format | None:
     """Return the format of a tar archive; None for other content. Raises a `Flaw`."""
     if content.head[257:262] != b"ustar":
         return None
-    files = 0
+    files = folders = 0
     first: Format | Flaw = UNKNOWN
     try:
         while entry := _read_tar_header(content):
             end = content.position + entry.size
             files += not entry.isdir()
+            folders += entry.isdir()
             if files == 1 and entry.type in (tarfile.REGTYPE, tarfile.AREGTYPE):
                 first = _judge_tar_member(content, end, judge_inner)
             content.skip(end - content.position + -entry.size % BLOCK)
@@ -43,7 +44,8 @@ def judge_tar(content: Content, judge_inner: Judge) -> Format | None:
         raise Damaged(f"the tar archive has no valid entry at byte {content.position - BLOCK}") from e
     if not files:
         raise Empty
-    if files > 1:
+    # A folder may well have nothing but an empty file, such as .gitkeep.
+    if files > 1 or (folders and isinstance(first, Empty)):
         return Format(TAR)
     if isinstance(first, Flaw):
         raise first
@@ -126,6 +128,7 @@ def _judge_zip_members(file: BinaryIO, judge: Judge) -> Format:
             entries = [entry for entry in archive.infolist() if not entry.is_dir()]
             if not entries:
                 raise Empty
+            is_placeholder = not entries[0].file_size and len(archive.infolist()) > 1
             for entry in entries:
                 is_encrypted = entry.flag_bits & 1
                 # zipfile unpacks the other methods without a limit on memory, or not at all.
@@ -133,7 +136,7 @@ def _judge_zip_members(file: BinaryIO, judge: Judge) -> Format:
                     continue
                 with archive.open(entry) as member:
                     unpacked = Content(member.read)
-                    if len(entries) == 1:
+                    if len(entries) == 1 and not is_placeholder:
                         found = judge(unpacked)
                     unpacked.read_tail()
     except (zipfile.BadZipFile, zlib.error, EOFError, ValueError, NotImplementedError) as e:
