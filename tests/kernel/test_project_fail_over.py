@@ -221,6 +221,17 @@ def test_loss_of_the_target_is_the_cause_when_a_service_that_needs_it_fails(shop
         shop.up(MOVE)
 
 
+def test_backup_that_is_cut_off_after_the_plan_is_not_restored(shop):
+    def overwrite_backup(plan):
+        shop.folder.with_name("dump").write_text("-- PostgreSQL database dump\nCOPY orders FROM stdin;\n")
+
+    with pytest.raises(OverweaveError, match="is cut off"):
+        shop.start().lose("c").fail_over("b", "dump", on_plan=overwrite_backup)
+    assert shop.list_served() == {}
+    shop.fail_over("b", "dump")
+    assert shop.list_served() == {"b": ["dump"]}
+
+
 def test_restore_that_complains_without_end_is_reported_by_its_last_lines(shop):
     flood = "yes duplicate key | head -c 50000000 >&2; echo at last >&2; exit 3"
     command = shop.start().lose("c").spell_fail_over("b", "dump").replace("cat > dump", flood)

@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from dataclasses import field
+from functools import partial
 from pathlib import Path
 
 from overweave.agent.data.disks import forget_disk
@@ -20,6 +21,7 @@ from overweave.agent.project.frames import ANSWER, NEED
 from overweave.agent.project.records import update_record
 from overweave.agent.project.restore import restore_backup
 from overweave.core.frozen import frozen
+from overweave.projects.backups.check import require_backup
 from overweave.projects.reading.local_files import LocalFile
 from overweave.projects.steps.base import ProjectStep, explain_failure
 from overweave.projects.survey.facts import survey_host
@@ -107,11 +109,15 @@ class RestoreBackup(ProjectStep):
     command: str = field(repr=False)
     keys: Sequence[str]
     seconds: float
+    skips_check: bool
 
     def __str__(self) -> str:
         return f"start {self.service} without any network, and restore {self.backup}"
 
     def run(self, context: StepContext) -> None:
+        # A nightly job may have written it anew since the plan. Only then is it read again.
+        show = partial(context.progress, "")
+        require_backup(str(self.backup), self.command, skip_check=self.skips_check, show=show)
         size = self.backup.stat().st_size
         with self.project.open(
             context, self.host, restore_backup, self.service, self.command, size, self.keys, self.seconds

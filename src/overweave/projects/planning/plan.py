@@ -368,6 +368,7 @@ class _ProjectPlanner:
                 backup=restore.backup,
                 command=restore.command,
                 keys=decided.data.list_keys(restore.service),
+                skips_check=restore.skips_check,
                 seconds=decided.intent.seconds,
             )
 
