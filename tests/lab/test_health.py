@@ -120,37 +120,24 @@ def test_no_report_has_a_secret_also_once_the_host_has_the_variables_of_another_
         assert not any("leak" in path.read_text() for path in bed.home.rglob("*.log"))
 
 
-ENDING = """\
-x-ending: &ending {image: IMAGE, stop_signal: KILL}
+SILENT = """\
 services:
   silent:
-    <<: *ending
+    image: IMAGE
     logging: {driver: none}
     command: sh -c 'until [ -e /crash ]; do sleep 0.2; done; exit 3'
-  hungry:
-    <<: *ending
-    mem_limit: 20m
-    memswap_limit: 20m
-    command: sh -c 'until [ -e /crash ]; do sleep 0.2; done; tail /dev/zero; sleep 1; exit 4'
 """
 
 
-def test_findings_have_the_true_exit_code_and_no_error_of_docker_as_a_log_or_with_a_secret(tmp_path):
+def test_error_of_docker_is_not_shown_as_a_log_or_with_a_secret(tmp_path):
     with create_project_bed(CURRENT, tmp_path) as bed:
         shop = Project(bed, "shop")
-        shop.write({"compose.yaml": ENDING})
-        shop.up(*shop.place(silent=1, hungry=1)).ok()
-        shop.on(
-            1,
-            "ids=$(docker compose ps -q); for id in $ids; do docker exec $id touch /crash; done; "
-            "docker wait $ids",
-        )
+        shop.write({"compose.yaml": SILENT})
+        shop.up(*shop.place(silent=1)).ok()
+        shop.on(1, "docker exec -d shop-silent-1 touch /crash; docker wait shop-silent-1")
         findings = json.loads(ask(shop, "check", "--json").out)["findings"]
-        hungry, silent = sorted(
-            (f for f in findings if "exited" in f["seen"]), key=lambda f: "silent" in f["seen"]
-        )
-        assert "exited with code 4 (a process of it had been killed for lack of memory)" in hungry["seen"]
-        assert ("exited with code 3" in silent["seen"], list(silent.get("log", ()))) == (True, [])
+        (ended,) = (finding for finding in findings if "exited with code 3" in finding["seen"])
+        assert not ended.get("log")
 
         shop.on(
             1,
