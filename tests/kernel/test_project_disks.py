@@ -61,6 +61,17 @@ def test_data_that_fills_most_of_its_disk_is_drained_and_comes_back(shop, mount,
     assert shop.list_states() == [("b", "left behind"), ("c", "in use")]
 
 
+def test_top_folder_of_a_disk_gets_exactly_the_attributes_of_its_source(shop):
+    start_on_disks(shop)
+    target, source = (host.engine.locate("/mnt/pg") for host in (shop.b, shop.c))
+    os.setxattr(target, "trusted.stale", b"1")
+    os.setxattr(source, "trusted.kept", b"2")
+    shop.up("--place=db=b --move-data")
+    assert {name: os.getxattr(target, name) for name in os.listxattr(target) if "trusted" in name} == {
+        "trusted.kept": b"2"
+    }
+
+
 def test_old_copy_beside_its_place_is_kept_while_there_is_room(shop):
     start_on_disks(shop, "data:/data")
     for host in "bc":
@@ -85,13 +96,13 @@ def test_copy_that_a_crash_has_left_half_in_place_passes_for_no_data(shop):
     start_on_disks(shop)
     shop.write(shop.c, "second")
     # It fails between the renames and the record.
-    shop.b.do("printf '#!/bin/sh\\n[ $1 = --version ] && echo GNU\\n' > /run/bin/tar; chmod +x /run/bin/tar")
+    shop.b.do("printf '#!/bin/sh\\n[ $2 != /mnt/pg ]\\n' > /run/bin/sync; chmod +x /run/bin/sync")
     try:
         with pytest.raises(OverweaveError, match="can't be written"):
             shop.up("--place=db=b --move-data")
     finally:
-        shop.b.do("rm /run/bin/tar")
-    shop.b.do("mv /mnt/pg/second /mnt/pg/.overweave-unfinished/copy")
+        shop.b.do("rm /run/bin/sync")
+    shop.b.do("cd /mnt/pg; mkdir -p .overweave-unfinished/copy; mv second .overweave-unfinished/copy")
     assert "--use-data" not in shop.refuse("--place=db=b")
     shop.up("--place=db=b --move-data")
     assert shop.list_databases() == {"b": ["row", "second"]}

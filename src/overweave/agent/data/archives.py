@@ -17,10 +17,12 @@ from overweave.agent.project.places import locate_data
 from overweave.agent.project.project import HostProject, receive_input, send_output
 
 from .checksums import list_attributes
-from .mount_points import TAR
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
+
+TAR = ("tar", "--numeric-owner", "--xattrs", "--xattrs-include=*", "--blocking-factor=128")
+"""ACLs travel as attributes: --acls would go by the users' names, whose numbers differ between hosts."""
 
 
 def send_archive(project: HostProject, key: str) -> None:

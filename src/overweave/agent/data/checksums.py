@@ -10,8 +10,7 @@ import stat
 import zlib
 from typing import TYPE_CHECKING, NamedTuple
 
-from overweave.agent.project.data import NOT_DATA
-from overweave.agent.project.origins import walk_paths
+from overweave.agent.project.origins import NOT_DATA, walk_paths
 
 from .extents import read_blocks
 

@@ -10,6 +10,7 @@ import contextlib
 import json
 import os
 import shutil
+import stat
 import zlib
 from typing import TYPE_CHECKING
 
@@ -19,11 +20,11 @@ from overweave.agent.project.frames import Failure
 from overweave.agent.project.origins import ASIDE, NOT_DATA, UNFINISHED, choose_aside_name
 from overweave.agent.project.project import run_program, write_durably
 
+from .checksums import SELINUX_LABEL, list_attributes
+
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-TAR = ("tar", "--numeric-owner", "--xattrs", "--xattrs-include=*", "--blocking-factor=128")
-"""ACLs travel as attributes: --acls would go by the users' names, whose numbers differ between hosts."""
 ASIDE_STEM = "contents"
 
 
@@ -108,9 +109,18 @@ def fill_disk(disk: str, copy: str) -> None:
 
 
 def _copy_attributes(source: str, target: str) -> None:
-    """Give a folder all that tar keeps of another, apart from its entries."""
-    script = 'cd "$1"; to=$2; shift 2; "$@" --format=posix --no-recursion -cf- . | "$@" -C "$to" -xpf-'
-    run_program(f"{target} can't be written", "sh", "-ec", script, "sh", source, target, *TAR)
+    """Give a folder the owner, mode, times, ACLs and extended attributes of another, in place of its own."""
+    info, names = os.stat(source), list_attributes(source)
+    os.chown(target, info.st_uid, info.st_gid)
+    for name in {*list_attributes(target)} - {*names}:
+        os.removexattr(target, name)
+    for name in names:
+        os.setxattr(target, name, os.getxattr(source, name))
+    # A host may have no SELinux, and a disk may be mounted with one label for all.
+    with contextlib.suppress(OSError):
+        os.setxattr(target, SELINUX_LABEL, os.getxattr(source, SELINUX_LABEL))
+    os.chmod(target, stat.S_IMODE(info.st_mode))
+    os.utime(target, ns=(info.st_atime_ns, info.st_mtime_ns))
 
 
 def choose_inner_aside(disk: str) -> str:
