@@ -494,7 +494,10 @@ class History(Operator):
         self.away, self.skips = host, True
         was_running = self.list_running("db")
         fail_over = self.prepare_fail_over(host, service, self.random.choice(self.present))
-        self.run_change(self.random.choice((["up"], [*fail_over, "--restore=cat > backup"])), cuts=0, care=1)
+        words = self.random.choice((["up"], [*fail_over, "--restore=cat > backup"]))
+        # Between the handover and the start, nobody can tell whether the lost host has written.
+        has_container = any(c.service == service for at in self.present for c in at.engine.containers)
+        self.run_change(words if has_container else ["up"], cuts=0, care=1)
         if was_running and not self.list_running("db"):
             self.broken.append(f"{self.task} without {host.name} has stopped the database")
         self.away = None
