@@ -532,7 +532,9 @@ class History(Operator):
         for cuts in (0.4, 0):
             if (ending := self.type_command([*words, f"--restore=cat > {name}"], cuts)) in (DONE, REFUSED):
                 break
-        is_done = ending == DONE and self.task == words[0]
+        # A cut may come after the last record.
+        was_done = ending == REFUSED and f"has failed over to {target.name} already" in str(self.error)
+        is_done = (ending == DONE or was_done) and self.task == words[0]
         if is_done and self.list_versions("api") != before:
             self.broken.append("the fail-over has changed the version of the api")
         self.backup, self.away = "", None
