@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import fnmatch
+import functools
 import hashlib
 import os
 import stat
@@ -42,11 +43,14 @@ class Entry(NamedTuple):
     acl: str
 
 
+ENTRY_FORMAT = "%s\0" * len(Entry._fields)
+
+
 def compute_checksums(top: str) -> tuple[str, list[int]]:
     """Return a digest of all entries at and below a path, and a short one for each of the `PARTS`."""
     digest, parts = hashlib.sha256(), [0] * PARTS
     for entry in list_entries(top):
-        digest.update(line := os.fsencode("\0".join(map(str, entry)) + "\0"))
+        digest.update(line := os.fsencode(ENTRY_FORMAT % entry))
         part = _choose_part(entry.name)
         parts[part] = zlib.crc32(line, parts[part])
     return digest.hexdigest(), parts
@@ -66,17 +70,11 @@ def list_entries(top: str, parts: Container[int] | None = None) -> Iterator[Entr
         is_linked = stat.S_ISREG(info.st_mode) and info.st_nlink > 1
         first = first_names.setdefault((info.st_dev, info.st_ino), name) if is_linked else name
         if parts is None or _choose_part(name) in parts:
-            attributes = list_attributes(path)
-            yield Entry(
-                name=name,
-                kind=stat.S_IFMT(info.st_mode),
-                mode=stat.S_IMODE(info.st_mode),
-                owner=f"{info.st_uid}:{info.st_gid}",
-                contents=_describe_contents(path, info),
-                hard_link="" if first == name else first,
-                attributes=_describe_attributes(path, [n for n in attributes if not _is_acl(n)]),
-                acl=_describe_attributes(path, [n for n in attributes if _is_acl(n)]),
-            )
+            kind, mode = stat.S_IFMT(info.st_mode), stat.S_IMODE(info.st_mode)
+            owner = f"{info.st_uid}:{info.st_gid}"
+            contents = _describe_contents(path, info)
+            hard_link = "" if first == name else first
+            yield Entry(name, kind, mode, owner, contents, hard_link, *_describe_attributes(path))
 
 
 def _describe_contents(path: str, info: os.stat_result) -> str:
@@ -103,16 +101,26 @@ def list_attributes(path: str) -> list[str]:
         if e.errno != errno.EOPNOTSUPP:
             raise
         return []
-    return sorted(name for name in names if _is_acl(name) or not _is_of_host(name))
+    return names and sorted(filter(_is_data, names))
 
 
 def _is_acl(name: str) -> bool:
     return fnmatch.fnmatchcase(name, ACLS)
 
 
-def _is_of_host(name: str) -> bool:
-    return any(fnmatch.fnmatchcase(name, pattern) for pattern in HOST_ATTRIBUTES)
+@functools.lru_cache(maxsize=256)
+def _is_data(name: str) -> bool:
+    """With SELinux, this is asked for each file."""
+    return _is_acl(name) or not any(fnmatch.fnmatchcase(name, pattern) for pattern in HOST_ATTRIBUTES)
 
 
-def _describe_attributes(path: str, names: list[str]) -> str:
-    return " ".join(f"{name}={zlib.crc32(os.getxattr(path, name, follow_symlinks=False))}" for name in names)
+def _describe_attributes(path: str) -> tuple[str, str]:
+    """Return digests of a file's extended attributes, and of its ACLs."""
+    attributes = acls = ""
+    for name in list_attributes(path):
+        digest = f"{name}={zlib.crc32(os.getxattr(path, name, follow_symlinks=False))} "
+        if _is_acl(name):
+            acls += digest
+        else:
+            attributes += digest
+    return attributes, acls

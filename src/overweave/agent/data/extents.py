@@ -44,8 +44,12 @@ def list_data_extents(file: int, size: int) -> Iterator[Extent]:
 def read_blocks(file: int, size: int) -> Iterator[tuple[int, bytes]]:
     """Yield the offset and the bytes of each block that has anything but zeros, and read no hole. So files
     with the same contents give the same blocks, wherever their holes are."""
+    if size <= BLOCK_BYTES:
+        if not ZEROS.startswith(block := os.pread(file, size, 0)):
+            yield 0, block
+        return
     position = 0
-    for start, end in list_data_extents(file, size) if size > BLOCK_BYTES else [(0, size)]:
+    for start, end in list_data_extents(file, size):
         for offset in range(max(position, start - start % BLOCK_BYTES), end, BLOCK_BYTES):
             block = os.pread(file, min(BLOCK_BYTES, size - offset), offset)
             if not ZEROS.startswith(block):

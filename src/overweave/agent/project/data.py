@@ -294,8 +294,7 @@ def leave_data(project: HostProject, keys: Sequence[str]) -> None:
         if is_anonymous(key) and place.path:
             details["volume"] = place.volume
         if not is_shared(key, place) and check_seal(project, key, place)[0] != UNTOUCHED:
-            with contextlib.suppress(FileNotFoundError):
-                details["seal"] = [compute_fingerprint(place.path), ""]
-                # Its host may have been away for long, so the present time would say too much.
-                details["current_until"] = find_last_write(place.path, None)
+            details["seal"] = [compute_fingerprint(place.path), ""]
+            # Its host may have been away for long, so the present time would say too much.
+            details["current_until"] = find_last_write(place.path, None)
     project.save_record()

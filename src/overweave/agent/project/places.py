@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+import stat
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 from overweave.agent.data.disks import find_covering_disk, find_missing_disk, is_unmounted
@@ -209,9 +210,14 @@ def is_network_file_system(kind: str) -> bool:
 def compute_fingerprint(top: str) -> str:
     """Return a digest that changes when somebody adds, removes, replaces or writes a file below a path."""
     digest = hashlib.sha256()
-    for path in filter(os.path.isfile, walk_paths(top)):
-        info = os.lstat(path)
-        digest.update(os.fsencode(f"{path[len(top) :]}\0{info.st_ino} {info.st_size} {info.st_mtime_ns}\0"))
+    for path in walk_paths(top):
+        try:
+            info = os.lstat(path)
+        except OSError:
+            continue
+        if stat.S_ISREG(info.st_mode) or (stat.S_ISLNK(info.st_mode) and os.path.isfile(path)):
+            line = f"{path[len(top) :]}\0{info.st_ino} {info.st_size} {info.st_mtime_ns}\0"
+            digest.update(os.fsencode(line))
     return digest.hexdigest()
 
 
@@ -219,10 +225,7 @@ def check_seal(project: HostProject, key: str, place: Place) -> tuple[str, str]:
     """Return UNTOUCHED and the checksum of the last copy, if there was one; TOUCHED; or "" without a seal."""
     if not (seal := project.record["details"].get(key, {}).get("seal")):
         return "", ""
-    try:
-        return (UNTOUCHED, seal[1]) if compute_fingerprint(place.path) == seal[0] else (TOUCHED, "")
-    except FileNotFoundError:
-        return TOUCHED, ""  # A container is at work in it.
+    return (UNTOUCHED, seal[1]) if compute_fingerprint(place.path) == seal[0] else (TOUCHED, "")
 
 
 def find_loss(

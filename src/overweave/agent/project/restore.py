@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 import time
 from typing import TYPE_CHECKING, Any
@@ -135,12 +134,8 @@ def _await_server(project: HostProject, container_id: str, service: str, seconds
 
 
 def _fingerprint_data(container: Any) -> list[str]:
-    """Return a fingerprint of each writable mount; none if the service is just changing them."""
-    with contextlib.suppress(FileNotFoundError):
-        return [
-            compute_fingerprint(m["Source"]) for m in container["Mounts"] or () if m["RW"] and m["Source"]
-        ]
-    return []
+    """Return a fingerprint of each writable mount."""
+    return [compute_fingerprint(m["Source"]) for m in container["Mounts"] or () if m["RW"] and m["Source"]]
 
 
 def _feed_command(container: Any, command: str, size: int) -> None:
