@@ -71,13 +71,19 @@ def check_drain_and_undo(db, home, other):
 
 def check_reboot_without_the_disk(db, maintenance, mount):
     filler = "/mnt/own/lost+found/filler"
-    db.shop.on(3, f"fallocate -l $(( $(df -B1 --output=avail /mnt/own | tail -1) - 1000000 )) {filler}")
+    fill = f"fallocate -l $(( $(df -B1 --output=avail /mnt/own | tail -1) - 1000000 )) {filler}"
+    db.shop.on(3, fill)
     refused = db.run(*maintenance, "--dry-run")
     assert (refused.status, "might not fit in again" in refused.said) == (4, True), refused
     db.shop.on(3, f"rm {filler}")
     db.run(*maintenance, "--dry-run").ok()
+    # The way back closes only after the drain.
+    refused = db.run(*maintenance, "--run", fill)
+    assert (refused.status, "could not come back" in refused.said) == (4, True), refused
+    assert db.bed.hosts[2].running
+    db.shop.on(3, f"rm {filler}")
     with ThreadPoolExecutor() as pool:
-        running = pool.submit(db.run, *maintenance)
+        running = pool.submit(db.run, *maintenance, "--from-step", "reboot")
         # A lab host that reboots stays off.
         wait_for(lambda: running.done() or not db.bed.hosts[2].running, 300, "the reboot")
         drill.power_on_hosts(db.bed.hosts[2:])
