@@ -231,6 +231,11 @@ def test_traefik_2_in_the_tunnel_outlasts_engine_restarts_reboots_and_a_lost_soc
         assert_nothing_is_left(bed, HOSTS)
 
 
+def test_one_off_container_with_a_services_labels_gets_no_visitor(tmp_path):
+    with run_page(tmp_path) as bed, expect_no_lost_request(bed):
+        bed.fab("run", "--project=shop", "--rm", "web", "--", "sleep", "10").ok()
+
+
 @pytest.mark.long
 def test_replicas_behind_traefik_are_updated_without_a_lost_request(tmp_path):
     with run_page(tmp_path) as bed:

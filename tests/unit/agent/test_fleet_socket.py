@@ -197,7 +197,6 @@ def test_labels_of_a_half_done_release_show_only_when_no_other_replica_serves():
     [
         ({"org.opencontainers.image.revision": "2"}, "/srv/overweave/shop"),
         ({RULE: "b", "com.docker.compose.service": "admin"}, "/srv/overweave/shop"),
-        ({RULE: "b", "com.docker.compose.oneoff": "True"}, "/srv/overweave/shop"),
         ({RULE: "b"}, "/home/shop"),
     ],
 )
@@ -205,6 +204,15 @@ def test_other_differences_hide_no_container(labels, folder):
     proxy = Proxy()
     proxy.tell("", SET, make_replica("one", {}, folder))
     assert proxy.tell("b", SET, make_replica("two", labels, folder)) == "one two"
+
+
+@pytest.mark.parametrize("host", ["", "b"])
+def test_one_off_container_gets_no_requests_and_no_vote(host):
+    proxy = Proxy()
+    proxy.tell("", SET, make_replica("one", {}, "/srv/overweave/shop"))
+    labels = {RULE: "b", "com.docker.compose.oneoff": "True"}
+    for name in ("run1", "run2"):
+        assert proxy.tell(host, SET, make_replica(name, labels, "/srv/overweave/shop")) == "one"
 
 
 @pytest.mark.parametrize(

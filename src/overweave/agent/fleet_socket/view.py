@@ -16,6 +16,7 @@ from overweave.agent.model.shared_containers import (
     WHOLE,
     SharedContainer,
     identify_service,
+    is_one_off,
     spans_hosts,
 )
 
@@ -42,7 +43,7 @@ class FleetView:
         """The ``serial`` at each caller's last list."""
         self._containers: dict[str, dict[str, SharedContainer]] = {"": {}}
         self._offered: dict[str, dict[str, SharedContainer]] = {"": {}}
-        """The same without those that should get no requests: the stopping, and the outvoted."""
+        """The same without those that should get no requests: the stopping, the outvoted, and one-offs."""
         self._votes: dict[tuple[str, str], LabelVote] = {}
         self._peers: list[str] = []
         self._answered: dict[str, set[str] | None] = {}
@@ -98,14 +99,18 @@ class FleetView:
 
     def _update_offer(self, host: str, key: str) -> None:
         old, new = self._offered[host].pop(key, None), self._containers[host].get(key)
-        service = new and identify_service(new.labels)
-        if new and not new.is_stopping and not (service and (host, key) in self._votes[service].outvoted):
+        if new and self._takes_requests(host, new):
             self._offered[host][key] = new
         else:
             new = None
         if old != new:
             self.serial += 1
             self.changes.append(Change(self.serial, time.time_ns(), host, old, new))
+
+    def _takes_requests(self, host: str, container: SharedContainer) -> bool:
+        service = identify_service(container.labels)
+        is_outvoted = service and (host, container.id) in self._votes[service].outvoted
+        return not (container.is_stopping or is_outvoted or is_one_off(container.labels))
 
     def find_caller(self, container_id: str) -> SharedContainer | None:
         found = self._containers[""].get(container_id)

@@ -90,8 +90,13 @@ class SharedContainer(NamedTuple):
 
 def identify_service(labels: Mapping[str, str]) -> tuple[str, str] | None:
     """Return the Compose project and service of a replica, and None for any other container."""
-    project, service, one_off = (labels.get(COMPOSE_PREFIX + key) for key in ("project", "service", "oneoff"))
-    return (project, service) if project and service and one_off != "True" else None
+    project, service = (labels.get(COMPOSE_PREFIX + key) for key in ("project", "service"))
+    return (project, service) if project and service and not is_one_off(labels) else None
+
+
+def is_one_off(labels: Mapping[str, str]) -> bool:
+    """Return whether `run` has made a container. It has its service's labels, but another command."""
+    return labels.get(f"{COMPOSE_PREFIX}oneoff") == "True"
 
 
 def is_started_by_up(labels: Mapping[str, str]) -> bool:
