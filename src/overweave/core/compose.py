@@ -57,24 +57,30 @@ class ServiceGroup:
 @frozen
 class AddressUse:
     """A service needs its host to be on a network. Its port ``is_published`` on the gateway, or else it is in
-    the host's network, and calls a container's fixed address."""
+    the host's network, and calls a container's fixed address. One that ``is_guessed`` stands nowhere in its
+    settings, but its program may put it together."""
 
     service: str
     address: str
     network: str
     is_published: bool
+    is_guessed: bool = False
 
     def __str__(self) -> str:
         if self.is_published:
             return f"service {self.service} publishes a port on {self.address}, the gateway of {self.network}"
         called = f"{self.address} on {self.network}"
-        return f"service {self.service} is in its host's network, and seems to call {called}"
+        verb = "may call a fixed address, such as" if self.is_guessed else "seems to call"
+        return f"service {self.service} is in its host's network, and {verb} {called}"
 
     @property
     def fix(self) -> str:
         if self.is_published:
             return f"publish no port there, and let the other containers call {self.service} by its name"
-        return f"put {self.service} on that network, or let it call a published port"
+        return (
+            f"{'if it does, ' * self.is_guessed}put {self.service} on that network, let it call a published "
+            "port, or use the routed backend"
+        )
 
 
 @frozen

@@ -82,9 +82,13 @@ def test_keys_that_a_newer_compose_knows_are_accepted(tmp_path, network, notes):
     [
         ("networks: [back], ports: ['172.28.0.1:80:80']", "publishes a port on 172.28.0.1, the gateway of"),
         ("network_mode: host, environment: [DB=172.28.0.5:5432]", "is in its host's network, and seems to"),
-        ("network_mode: host, env_file: settings", "is in its host's network"),
-        ("network_mode: host, volumes: ['./settings:/settings:ro']", "is in its host's network"),
-        ("network_mode: host, command: allow 172.28.0.0/24 172.28.0.50", ""),
+        ("network_mode: host, env_file: settings", "is in its host's network, and seems to"),
+        (
+            "network_mode: host, volumes: ['./settings:/settings:ro']",
+            "is in its host's network, and seems to",
+        ),
+        ("network_mode: host, command: allow 172.28.0.0/24 172.28.0.50", "is in its host's network, and may"),
+        ("network_mode: host, environment: [NET=172.28.0]", "is in its host's network, and may"),
         ("networks: [back], ports: ['127.0.0.1:80:80'], command: call 172.28.0.5", ""),
     ],
 )

@@ -21,15 +21,18 @@ ADDRESS = re.compile(r"(?<![\w.])\d{1,3}(?:\.\d{1,3}){3}(?!\w|\.\d)")
 
 
 def find_address_uses(model: Mapping[str, Any], networks: Sequence[WantedNetwork]) -> Iterator[AddressUse]:
-    """Yield the ports on a gateway, and the fixed addresses that services in their host's network name."""
+    """Yield the ports on a gateway, and the fixed addresses that services in host mode may call."""
     gateways = {str(pool.gateway): network.name for network in networks for pool in network.subnets}
     fixed = {str(address): network.name for network in networks for address in network.fixed}
     for name, service in sorted(model["services"].items()):
         for address in sorted(gateways and gateways.keys() & {p.address for p in list_fixed_ports(service)}):
             yield AddressUse(to_safe_line(name), address, gateways[address], is_published=True)
         if fixed and service.get("network_mode") == "host":
-            for address in sorted(fixed.keys() & ADDRESS.findall(" ".join(_read_settings(service)))):
-                yield AddressUse(to_safe_line(name), address, fixed[address], is_published=False)
+            named = fixed.keys() & ADDRESS.findall(" ".join(_read_settings(service)))
+            for address in sorted(named) or [min(fixed)]:
+                yield AddressUse(
+                    to_safe_line(name), address, fixed[address], is_published=False, is_guessed=not named
+                )
 
 
 def _read_settings(service: Mapping[str, Any]) -> Iterator[str]:
