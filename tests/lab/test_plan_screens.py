@@ -19,6 +19,17 @@ services:
   backup: {<<: *server, network_mode: host, environment: [DB=172.28.0.5]}
   cron: {<<: *server, volumes: ["/var/run/docker.sock:/var/run/docker.sock"]}
 """
+RANGE_OF_PORTS = """\
+services:
+  api: {<<: *server}
+  web:
+    <<: *server
+    command: httpd -f -h /etc
+    environment: [V]
+    ports: ["9001-9002:80"]
+    deploy: {replicas: 2}
+    healthcheck: {test: "wget -qO- 127.0.0.1/hostname", interval: 1s}
+"""
 
 
 @pytest.fixture
@@ -57,6 +68,29 @@ def test_adoption_ends_as_it_was_planned(hosts):
     assert "site: to be adopted: app" in preview(site)
     with site.expect_restarts():
         assert json.loads(site.up("--json").ok().out)["outcomes"] == {"site": {"adopted": ["app"]}}
+
+
+def test_replicas_keep_their_range_of_ports_and_a_hosts_proxy_is_named(hosts):
+    site = Project(hosts, "site")
+    site.write({"compose.yaml": SERVER + RANGE_OF_PORTS})
+    config = {"proxies": {"default": {"httpProxy": "http://user:secret@127.0.0.1:9"}}}
+    site.on(2, f"mkdir -p /root/.docker; echo '{json.dumps(config)}' > /root/.docker/config.json")
+    report = site.up(*site.place(api=2), environment={"V": "1"}).ok().out
+    said = " ".join(report.split())
+    assert ("gives api an HTTP proxy, also for calls of web" in said, "secret" in said) == (True, False)
+    call = "docker compose exec -T api wget -qO- http://web/hostname || echo failed"
+    assert site.on(2, call).strip() == "failed"
+
+    config["proxies"]["default"]["noProxy"] = said.partition("fix: add `")[2].partition("`")[0]
+    site.on(2, f"echo '{json.dumps(config)}' > /root/.docker/config.json")
+    remedy = said.partition("then run `overweave up ")[2].partition("`")[0]
+    assert "HTTP proxy" not in site.up(*remedy.split(), environment={"V": "1"}).ok().out
+    assert "no_proxy=web" in site.on(2, "docker compose exec -T api env")
+
+    update = " ".join(site.up(environment={"V": "2"}).ok().out.split())
+    assert "web (its range of ports has none to spare)" in update
+    ports = site.on(1, "docker ps -f label=com.docker.compose.service=web --format '{{.Ports}}'")
+    assert sorted(set(re.findall(r":(\d+)->", ports))) == ["9001", "9002"]
 
 
 def test_plans_warn_of_what_needs_a_single_host(hosts):

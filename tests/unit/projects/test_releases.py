@@ -30,6 +30,11 @@ FIRST = "deploy: {update_config: {order: start-first}}"
         (f"{CHECK}, deploy: {{update_config: {{order: stop-first}}}}", True, "its `update_config` says so"),
         (f"{FIRST}, volumes: ['data:/d']", False, ""),
         (f"{FIRST}, ports: ['80:80']", True, "it publishes a fixed port"),
+        (f"{FIRST}, ports: ['9001-9001:80']", True, "it publishes a fixed port"),
+        (f"{CHECK}, scale: 2, ports: ['9001-9003:80']", True, "it publishes a range of ports"),
+        (f"{CHECK}, scale: 2, ports: ['9001-9002:80']", True, "its range of ports has none to spare"),
+        (f"{FIRST}, scale: 2, ports: ['9001-9002:80']", True, "its range of ports has none to spare"),
+        (f"{FIRST}, scale: 2, ports: [{{target: 80, published: 9001-9003}}]", True, ""),
         (f"{FIRST}, container_name: web", True, "it has a `container_name`"),
         (f"{FIRST}, network_mode: host", True, "it is in its host's network"),
     ],
@@ -39,6 +44,22 @@ def test_service_starts_first_unless_something_speaks_against_two_copies(tmp_pat
     states = {"a": replace(make_host("web"), listening=["web"] * listens)}
     strategy = choose_strategy(read_files(tmp_path, files), states, "web")
     assert (strategy.starts_first, strategy.why) == (not why, why)
+
+
+def plan_replicas_on_ports(folder, ports):
+    files = {MAIN: f"services: {{web: {{image: x, scale: 3, ports: ['{ports}:80']}}}}"}
+    return plan_for_states(read_files(folder, files), {"a": replace(make_host("web"), machine="x86_64")})
+
+
+@pytest.mark.parametrize(("ports", "may_shift"), [("9001-9003", False), ("9001-9004", True)])
+def test_plan_says_when_replicas_may_get_other_ports(tmp_path, ports, may_shift):
+    notes = plan_replicas_on_ports(tmp_path, ports).notes
+    assert any(f"web may get other ports of {ports}" in note for note in notes) == may_shift
+
+
+def test_range_with_fewer_ports_than_replicas_is_refused(tmp_path):
+    with pytest.raises(Refused, match="3 replicas of web would share the 2 ports"):
+        plan_replicas_on_ports(tmp_path, "9001-9002")
 
 
 @pytest.mark.parametrize(

@@ -23,6 +23,10 @@ class Ports(NamedTuple):
     last: int
     protocol: str
 
+    @property
+    def size(self) -> int:
+        return self.last - self.first + 1
+
     def overlaps(self, other: Ports) -> bool:
         addresses = {self.address, other.address}
         families = {":" in address for address in addresses if address}

@@ -29,6 +29,7 @@ from overweave.agent.model.placement import (
     locate_mount,
 )
 from overweave.agent.model.shipping import WRITABLE
+from overweave.agent.runtime.client_settings import read_proxy_exemptions
 
 from .evidence import read_last_words
 from .frames import NEED, read_chunks, send_frame
@@ -80,6 +81,7 @@ class ProjectReport(NeedsReport):
     named_images: dict[str, str]
     conflicts: list[tuple[str, str, str]]
     machine: str
+    proxy_exemptions: list[str] | None
     has_new_facts: bool
     listening: list[str]
     definitions: dict[str, Any]
@@ -227,6 +229,7 @@ def inspect_project(
         "named_images": {get_label(entry, "service"): _read_image_name(project, entry) for entry in entries},
         "conflicts": conflicts,
         "machine": os.uname().machine,
+        "proxy_exemptions": read_proxy_exemptions(ENVIRONMENT["HOME"]),
         "has_new_facts": record != before,
         "listening": [
             get_label(e, "service")

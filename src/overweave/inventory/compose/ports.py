@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from overweave.agent.model.needs import Ports
 
@@ -13,9 +13,28 @@ from .normalize import require_list
 RANGE = re.compile(r"([1-9]\d{0,4})(?:-(\d{1,5}))?", re.ASCII)
 
 
+class _Published(NamedTuple):
+    """The host's ports in an entry of `ports:`. With ``takes_any``, a container gets just one of them."""
+
+    ports: Ports
+    takes_any: bool
+
+
 def list_fixed_ports(service: Mapping[str, Any]) -> Iterator[Ports]:
-    """Yield the host's ports without which the service can't start. Compose judges what is malformed."""
-    for entry in () if service.get("network_mode") == "host" else require_list(service.get("ports"), "ports"):
+    """Yield the host's ports without which the service can't start."""
+    return (entry.ports for entry in _list_published(service) if not entry.takes_any)
+
+
+def list_port_ranges(service: Mapping[str, Any]) -> Iterator[Ports]:
+    """Yield the ranges of the host's ports of which Docker gives each container any free one."""
+    return (entry.ports for entry in _list_published(service) if entry.takes_any)
+
+
+def _list_published(service: Mapping[str, Any]) -> Iterator[_Published]:
+    """Yield the entries that name ports of the host. Compose judges what is malformed."""
+    if service.get("network_mode") == "host":
+        return
+    for entry in require_list(service.get("ports"), "ports"):
         if isinstance(entry, dict):
             address, published, target, protocol = (
                 str(entry.get(key) or "") for key in ("host_ip", "published", "target", "protocol")
@@ -23,8 +42,7 @@ def list_fixed_ports(service: Mapping[str, Any]) -> Iterator[Ports]:
         else:
             mapping, _, protocol = str(entry).partition("/")
             address, published, target = ("", "", *mapping.rsplit(":", 2))[-3:]
-        # For a single target, Docker takes any free port of a range.
-        if (match := RANGE.fullmatch(published)) and (not match[2] or "-" in target):
-            yield Ports(
-                address.strip("[]"), int(match[1]), int(match[2] or match[1]), protocol.lower() or "tcp"
-            )
+        if match := RANGE.fullmatch(published):
+            first, last = int(match[1]), int(match[2] or match[1])
+            ports = Ports(address.strip("[]"), first, last, protocol.lower() or "tcp")
+            yield _Published(ports, takes_any=first < last and "-" not in target)

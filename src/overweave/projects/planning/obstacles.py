@@ -198,6 +198,14 @@ class ObstacleFinder:
                 host=host,
                 hint="replicas count for each host: take one, and place the service on more hosts",
             )
+        for ports in service.update.port_ranges:
+            if ports.size < service.replicas:
+                yield Refused(
+                    f"the {service.replicas} replicas of {name} would share the {ports.size} ports "
+                    f"{ports.first}-{ports.last}/{ports.protocol}",
+                    host=host,
+                    hint="give the range one port for each replica",
+                )
         yielding = self.list_yielding()
         holders = {
             holder: _describe_ports(wanted, ports)

@@ -33,6 +33,7 @@ from overweave.remote.steps import Plan, Stage, Step, abbreviate_names, make_pla
 from .addresses import AddressPlanner
 from .decisions import Decisions
 from .differences import describe_differences, find_broken_expectations
+from .http_proxies import find_proxied_calls
 from .obstacles import ObstacleFinder
 from .outcomes import (
     HostFiles,
@@ -50,7 +51,7 @@ from .proxies import foresee_containers
 from .records import make_placement, plan_records, plan_settlement
 from .shipment import Shipment
 from .starts import ADOPTED, StartPlanner, Starts
-from .strategy import Strategy
+from .strategy import Strategy, describe_shifting_ports
 
 
 @frozen
@@ -183,6 +184,7 @@ class _ProjectPlanner:
             guesses=self._list_guesses(),
             notes=[
                 *self._list_notes(placement),
+                *describe_shifting_ports(bundle, updated),
                 *dict.fromkeys(doubt.note for doubt in doubts),
                 *(found.describe() for found in unusual),
             ],
@@ -196,7 +198,10 @@ class _ProjectPlanner:
             ),
             last_deployed=find_last_deployment(states),
             images=decided.images,
-            warnings=find_broken_expectations(bundle, decided.hosts),
+            warnings=[
+                *find_broken_expectations(bundle, decided.hosts),
+                *find_proxied_calls(bundle, states, self._starts),
+            ],
             states=states,
             strategies={name: found for name, found in self._starter.strategies.items() if name in updated},
             unfollowed={name for name in updated if doubted.intersection(bundle.services[name].networks)},

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from overweave.agent.model.data_keys import (
@@ -11,8 +11,9 @@ from overweave.agent.model.data_keys import (
 )
 from overweave.core.errors import UsageError
 from overweave.inventory.compose.normalize import index_settings, is_true
+from overweave.inventory.compose.ports import list_port_ranges
 from overweave.inventory.compose.text import ComposeError, get_location
-from overweave.projects.reading.model import JOB_CONDITION, Bundle, UpdateConfig
+from overweave.projects.reading.model import JOB_CONDITION, Bundle, Service, UpdateConfig
 from overweave.projects.survey.facts import States
 
 START_FIRST, STOP_FIRST = "start-first", "stop-first"
@@ -29,6 +30,7 @@ VALUES = {
 ORDER_LINE = f"`deploy: {{update_config: {{order: {START_FIRST}}}}}`"
 REMEDIES = {
     "it has data": f"{ORDER_LINE}, if two containers may use the data at once; never for a database",
+    "it publishes a range of ports": f"{ORDER_LINE}, if its clients can follow it to other ports",
     "it has no health check": f"a `healthcheck:`, or {ORDER_LINE}",
 }
 
@@ -67,6 +69,7 @@ def read_update_config(name: str, body: Mapping[str, Any]) -> UpdateConfig:
         has_stop_hooks=bool(body.get("pre_stop")),
         has_devices=bool(body.get("devices") or body.get("gpus")),
         obstacle=_find_written_obstacle(body),
+        port_ranges=tuple(list_port_ranges(body)),
     )
 
 
@@ -114,11 +117,32 @@ def find_obstacle(bundle: Bundle, states: States, name: str) -> str:
     return next((obstacle for obstacle, holds in obstacles.items() if holds), service.update.obstacle)
 
 
+def _has_spare_ports(service: Service) -> bool:
+    """Return whether each range of ports has room for the containers that would start first."""
+    further = min(service.update.parallelism or service.replicas, service.replicas)
+    return all(ports.size >= service.replicas + further for ports in service.update.port_ranges)
+
+
+def describe_shifting_ports(bundle: Bundle, updated: Iterable[str]) -> Iterator[str]:
+    """Yield the notes on the services whose new containers may get other ports. Docker hands a range out in
+    turn, so even one that stops first keeps its port only if no other is free."""
+    for name in sorted(updated):
+        service = bundle.services[name]
+        for ports in service.update.port_ranges:
+            if ports.size > service.replicas:
+                yield (
+                    f"{name} may get other ports of {ports.first}-{ports.last}; it keeps them if the range "
+                    "has one port for each replica"
+                )
+
+
 def choose_strategy(bundle: Bundle, states: States, name: str) -> Strategy:
     """Return how a running service is updated."""
     update = bundle.services[name].update
     if obstacle := find_obstacle(bundle, states, name):
         return Strategy(STOP_FIRST, obstacle)
+    if update.order != STOP_FIRST and not _has_spare_ports(bundle.services[name]):
+        return Strategy(STOP_FIRST, "its range of ports has none to spare")
     if update.order:
         return Strategy(update.order, "" if update.order == START_FIRST else "its `update_config` says so")
     running = [c for state in states.values() for c in state.list_containers(name) if c.is_running]
@@ -128,6 +152,7 @@ def choose_strategy(bundle: Bundle, states: States, name: str) -> Strategy:
     doubts = {
         "it has data": any(name in storage.writers for storage in bundle.storage.values())
         or any(container.has_volume for container in running),
+        "it publishes a range of ports": bool(update.port_ranges),
         "it has a device": update.has_devices,
         "it has no health check": not is_checked,
         "it listens on no port": not any(name in state.listening for state in states.values()),

@@ -101,6 +101,7 @@ class UpdateConfig:
     """A service's `update_config`, and what else its definition says about two copies of it.
 
     ``has_health_check`` is None if its image decides. ``obstacle`` is what forbids a second copy, or "".
+    Each copy takes one port of each of the ``port_ranges``.
     """
 
     order: str
@@ -112,6 +113,7 @@ class UpdateConfig:
     has_stop_hooks: bool
     has_devices: bool
     obstacle: str
+    port_ranges: tuple[Ports, ...]
 
 
 @dataclass(frozen=True, repr=False)

@@ -99,6 +99,7 @@ class HostState:
     - ``definitions``: the host's files as Compose resolves them, if the run has unselected services.
     - ``named_images``: the name by which each service's containers got their image.
     - ``conflicts``: the service, source and target of each writable mount that an adoption would lose.
+    - ``proxy_exemptions``: its `noProxy`; None if Compose gives its containers no HTTP proxy.
     - ``addresses``: those on the project's networks.
     - ``has_new_facts``: ``record`` has more than the host has saved.
 
@@ -119,6 +120,7 @@ class HostState:
     named_images: Mapping[str, str] = field(default_factory=dict)
     conflicts: Iterable[tuple[str, str, str]] = ()
     machine: str = ""
+    proxy_exemptions: Sequence[str] | None = None
     has_files: bool = False
     addresses: AddressSurvey = field(default_factory=make_empty_survey, repr=False)
     has_new_facts: bool = False
