@@ -21,7 +21,7 @@ services:
 """
 RANGE_OF_PORTS = """\
 services:
-  api: {<<: *server}
+  api: {<<: *server, command: sleep 1d}
   web:
     <<: *server
     command: httpd -f -h /etc
@@ -84,7 +84,7 @@ def test_replicas_keep_their_range_of_ports_and_a_hosts_proxy_is_named(hosts):
     config["proxies"]["default"]["noProxy"] = said.partition("fix: add `")[2].partition("`")[0]
     site.on(2, f"echo '{json.dumps(config)}' > /root/.docker/config.json")
     remedy = said.partition("then run `overweave up ")[2].partition("`")[0]
-    assert "HTTP proxy" not in site.up(*remedy.split(), environment={"V": "1"}).ok().out
+    assert "HTTP proxy" not in site.type("up", *remedy.split(), "--yes", environment={"V": "1"}).ok().out
     assert "no_proxy=web" in site.on(2, "docker compose exec -T api env")
 
     update = " ".join(site.up(environment={"V": "2"}).ok().out.split())
