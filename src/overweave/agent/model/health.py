@@ -3,9 +3,11 @@ and the monitor. Pure."""
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .placement import Placement, ProjectRecord, StartOutcome
+from .visits import Visit
 from .vitals import UNKNOWN_CODE, Vitals
 
 if TYPE_CHECKING:
@@ -15,12 +17,16 @@ NOT_RUNNING, MISPLACED, UNHEALTHY = "placement.missing", "placement.stray", "pla
 CRASHING, RESTARTED, UNFINISHED = "placement.crashing", "placement.restarted", "placement.unfinished"
 WRITERS, LOST_DATA, DISK = "placement.writers", "placement.data", "resources.disk"
 READ_ONLY, HANGING = "resources.read-only", "resources.hanging"
-PROJECT_CHECKS = ("placement.", DISK, READ_ONLY, HANGING)
+UNANSWERED, UNEXPECTED, CERTIFICATE = "visits.answer", "visits.listed", "visits.certificate"
+PROJECT_CHECKS = ("placement.", "visits.", DISK, READ_ONLY, HANGING)
 """How the names of the rule's checks begin."""
 MEGABYTE = 1_000_000
 FULL_SHARE, FULL_BYTES, FULL_INODES = 0.05, 32 * MEGABYTE, 100
 """A disk is full if less than both the share and the amount are free. PostgreSQL gives up at 16 MB."""
 LOW_SHARE, LOW_BYTES = 0.1, 20_000 * MEGABYTE
+DAY_SECONDS = 86400
+EXPIRY_SECONDS, EXPIRY_SHARE = 14 * DAY_SECONDS, 1 / 5
+"""A certificate is worth a warning once less than both are left. Programs renew theirs at a third."""
 COVERED_DATA = "is hidden by a disk that has since been mounted at"
 HIDDEN_DATA = "is not the folder that its container has mounted"
 
@@ -30,7 +36,7 @@ class Ailment(NamedTuple):
 
     - ``problem``: a predicate for the service, or a whole sentence if there is none.
     - ``container``: the name of the one at fault, if any.
-    - ``path``: that of the data or the disk, if it is about one.
+    - ``path``: that of the data or the disk, or the URL of the visit, if it is about one.
     - ``is_doubtful``: a few seconds will show whether it is a fault.
     - ``may_heal``: it may end by itself, if its cause has just gone.
     """
@@ -81,14 +87,16 @@ class HostHealth(NamedTuple):
     containers: Sequence[Vitals] = ()
     data: Sequence[Ailment] = ()
     disks: Sequence[Disk] = ()
+    visits: Sequence[Visit] = ()
 
     @classmethod
     def decode(cls, value: Any) -> HostHealth:
-        containers, data, disks = value
+        containers, data, disks, visits = value
         return cls(
             [Vitals(*row) for row in containers],
             [Ailment(*row) for row in data],
             [Disk(*row) for row in disks],
+            [*map(Visit.decode, visits)],
         )
 
     @property
@@ -201,6 +209,51 @@ def list_unfinished(record: ProjectRecord) -> list[str]:
     """Return the services whose change is half done."""
     begun = {*record["history"]["unfinished"], *record["journal"]}
     return [] if record["placement"]["is_down"] else sorted(begun)
+
+
+def judge_visits(visits: Sequence[Visit], host: str, now: float) -> Iterator[tuple[Visit, Ailment]]:
+    """Yield each of a host's visits that has something wrong, with that. ``host`` goes into the URLs."""
+    for visit in visits:
+        url = visit.format_url(host)
+        subject = "" if visit.service else f"project {visit.project} "
+        for check, is_error, problem in _find_visit_problems(visit, url, visits, now):
+            ailment = Ailment(check, is_error, visit.project, visit.service, subject + problem)
+            yield visit, ailment._replace(container=visit.container, path=url, may_heal=check != CERTIFICATE)
+
+
+def _find_visit_problems(
+    visit: Visit, url: str, visits: Sequence[Visit], now: float
+) -> Iterator[tuple[str, bool, str]]:
+    """Yield the name of each check that a visit fails, whether that is an error, and the problem."""
+    if visit.is_listed:
+        if mismatch := visit.describe_mismatch():
+            yield UNEXPECTED, True, f"fails a listed visit: {url} {mismatch}"
+        yield from _judge_certificate(visit, url, now)
+    elif not (visit.is_answered or _is_silence_harmless(visit, visits)):
+        state = "no longer serves visitors" if visit.has_answered else "has not served a visitor yet"
+        yield UNANSWERED, visit.has_answered, f"{state}: {url} {visit.describe_answer()}"
+
+
+def _is_silence_harmless(visit: Visit, visits: Sequence[Visit]) -> bool:
+    """Return whether the other visits to a container explain why one has no good answer. A server need not
+    answer without a name, nor for each name on each port."""
+    good = [other for other in visits if other.is_answered and other.container == visit.container]
+    schemes = {other.scheme for other in good if (other.name, other.path) == (visit.name, visit.path)}
+    if visit.has_answered:
+        # The route has been taken off plain HTTP.
+        return visit.is_unrouted and visit.scheme == "http" and "https" in schemes
+    if visit.is_routed:
+        # Traefik's own 404 is that of all programs in Go.
+        return bool(schemes) or visit.is_unrouted
+    return bool(visit.proxy) or any(other.port == visit.port for other in good)
+
+
+def _judge_certificate(visit: Visit, url: str, now: float) -> Iterator[tuple[str, bool, str]]:
+    expiry, lifetime = visit.answer.expiry, visit.answer.lifetime
+    if expiry and expiry - now < min(EXPIRY_SECONDS, EXPIRY_SHARE * lifetime or EXPIRY_SECONDS):
+        date = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(expiry))
+        verb = "has expired" if expiry < now else "expires"
+        yield CERTIFICATE, expiry < now, f"has a certificate for {url} that {verb} on {date}"
 
 
 def judge_disks(disks: Sequence[Disk]) -> Iterator[Ailment]:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 from .data_keys import ANONYMOUS, parse_key
 from .releases import History, complete_history, make_empty_history
+from .visits import VisitSettings, make_empty_settings
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -118,6 +119,7 @@ class Placement(TypedDict):
     views: dict[str, dict[str, list[str]]]
     behind: dict[str, list[str]]
     abandoned: dict[str, list[str]]
+    visits: VisitSettings
 
 
 class StartOutcome(TypedDict, total=False):
@@ -165,6 +167,8 @@ class ProjectRecord(TypedDict):
     - ``pulled_images``: the same for those that it has pulled, and that the host did not have before.
     - ``journal``: by service whose containers are being replaced, those that stay if that is cut off.
     - ``deployed``: the last run that has started a service here.
+    - ``answered``: the fields of each `Site` of the project that has answered on any host. Those of other
+      projects are here while a change runs, and stay if it has broken them.
     """
 
     version: int
@@ -187,6 +191,7 @@ class ProjectRecord(TypedDict):
     journal: dict[str, list[str]]
     history: History
     deployed: Deployment
+    answered: list[list[Any]]
 
 
 class RecordFields(TypedDict, total=False):
@@ -201,6 +206,7 @@ class RecordFields(TypedDict, total=False):
     started: dict[str, Started]
     kept_images: dict[str, list[str]]
     built: dict[str, list[str]]
+    answered: list[list[Any]]
 
 
 class Drain(TypedDict):
@@ -252,6 +258,7 @@ def make_empty_record() -> ProjectRecord:
         views={},
         behind={},
         abandoned={},
+        visits=make_empty_settings(),
     )
     return ProjectRecord(
         version=FORMAT_VERSION,
@@ -274,6 +281,7 @@ def make_empty_record() -> ProjectRecord:
         journal={},
         history=make_empty_history(),
         deployed=Deployment(time=0, who="", folder=""),
+        answered=[],
     )
 
 
@@ -290,6 +298,7 @@ def complete_record(saved: Any) -> ProjectRecord:
     empty = make_empty_record()
     record: ProjectRecord = _complete_fields(saved, empty)
     record["placement"] = _complete_fields(record["placement"], empty["placement"])
+    record["placement"]["visits"] = _complete_fields(record["placement"]["visits"], make_empty_settings())
     record["history"] = complete_history(_complete_fields(record["history"], empty["history"]))
     record["version"] = FORMAT_VERSION
     return record

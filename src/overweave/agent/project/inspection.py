@@ -29,7 +29,9 @@ from overweave.agent.model.placement import (
     locate_mount,
 )
 from overweave.agent.model.shipping import WRITABLE
+from overweave.agent.model.visits import VisitOrder
 from overweave.agent.runtime.client_settings import read_proxy_exemptions
+from overweave.agent.visits.requests import visit_sites
 
 from .evidence import read_last_words
 from .frames import NEED, read_chunks, send_frame
@@ -90,18 +92,22 @@ class ProjectReport(NeedsReport):
     addresses: AddressSurvey
 
 
-def survey_projects(project: HostProject, with_health: bool = False) -> Survey:
-    """Return the records and the containers of all projects, and on request how they are doing."""
+def survey_projects(
+    project: HostProject, with_health: bool = False, order: VisitOrder | None = None
+) -> Survey:
+    """Return the records and the containers of all projects, and on request how they are doing. That includes
+    the visits of an ``order``."""
     records, damage = read_records()
     entries = project.engine.get("/containers/json?all=1")
     containers = _describe_containers(project, [entry for entry in entries if is_of_service(entry)])
+    health = _observe_health(project, records, entries) if with_health else HostHealth()
     return Survey(
         records=records,
         damage=damage,
         containers=containers,
         drain=read_drain(project),
         addressed=list_addressed_projects(entries),
-        health=_observe_health(project, records, entries) if with_health else HostHealth(),
+        health=health if order is None else health._replace(visits=visit_sites(project, order)),
     )
 
 

@@ -67,6 +67,7 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         | {name: {at: list(seen) for at, seen in describe_view(bundle, name).items()} for name in hosts},
         behind=find_hosts_behind(last, placed, hosts, intent.away),
         abandoned=find_abandoned_hosts(last, placed, hosts, states),
+        visits=last["visits"],
     )
     if any(state.record["placement"] != placement for state in states.values()):
         placement |= {"serial": placement["serial"] + 1, "written": intent.time}

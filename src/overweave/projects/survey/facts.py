@@ -19,6 +19,7 @@ from overweave.agent.model.placement import (
     describe_damage,
     make_empty_record,
 )
+from overweave.agent.model.visits import VisitOrder
 from overweave.agent.project.inspection import ProjectReport, survey_projects
 from overweave.agent.project.places import DataReport
 from overweave.agent.project.records import read_drain
@@ -193,9 +194,12 @@ class HostProjects(dict[str, HostState]):
         return self.get(project) or HostState(health=self.health, drain=self.drain)
 
 
-def survey_host(run: Session | StepContext, host: str, *, with_health: bool = False) -> HostProjects:
+def survey_host(
+    run: Session | StepContext, host: str, *, with_health: bool = False, visits: VisitOrder | None = None
+) -> HostProjects:
     """Return a host's projects, also those that were started by hand, and those with a damaged record."""
-    survey, projects = RemoteProject("").call(run, host, survey_projects, with_health), HostProjects()
+    survey = RemoteProject("").call(run, host, survey_projects, with_health, visits)
+    projects = HostProjects()
     with translate_parse_errors("its list of projects can't be read", host=host):
         records, damage, projects.drain = survey["records"], survey["damage"], survey["drain"]
         projects.health = HostHealth.decode(survey["health"])
@@ -230,11 +234,11 @@ def require_readable(project: str, states: States) -> None:
 
 
 def survey_fleet(
-    session: Session, *, with_health: bool = False
+    session: Session, *, with_health: bool = False, visits: VisitOrder | None = None
 ) -> tuple[dict[str, States], Mapping[str, OverweaveError]]:
     """Return each project on the hosts that answer, and the errors of the others."""
     outcome = session.each(
-        session.fleet.names, lambda host: survey_host(session, host, with_health=with_health)
+        session.fleet.names, lambda host: survey_host(session, host, with_health=with_health, visits=visits)
     )
     return group_by_project(outcome.values), outcome.errors
 

@@ -1,0 +1,201 @@
+"""A visit is one HTTP or HTTPS request to a published port. These are its types, which the tool shares."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+DEFAULT_PORTS = {"http": 80, "https": 443}
+SCHEMES = tuple(DEFAULT_PORTS)
+
+
+class ListedVisit(NamedTuple):
+    """A visit that the inventory lists. It goes to the hosts that publish ``port``, and never to ``name``.
+
+    - ``statuses``: those that pass; without any, all below 400 do.
+    - ``project``, ``service``: who publishes the port; "" for any.
+    - ``networks``: if the project is not known, the publisher must be on one of these.
+    """
+
+    scheme: str
+    name: str
+    port: int
+    path: str = "/"
+    statuses: Sequence[int] = ()
+    text: str = ""
+    project: str = ""
+    service: str = ""
+    networks: Sequence[str] = ()
+
+    @property
+    def url(self) -> str:
+        return f"{self.scheme}://{format_authority(self.scheme, self.name, self.port)}{self.path}"
+
+
+class Route(NamedTuple):
+    """A host name and a path that a service asks a ``proxy`` for, which must be on one of its
+    ``networks``."""
+
+    proxy: str
+    name: str
+    path: str = "/"
+    networks: Sequence[str] = ()
+
+
+class VisitSettings(TypedDict):
+    """What a project's files and the inventory say about visits, and a host can't see in its containers.
+
+    - ``listed``: the fields of each `ListedVisit`.
+    - ``protocols``: by service and its container's port, the `app_protocol`.
+    - ``routes``: by service, the fields of each `Route`.
+    """
+
+    is_off: bool
+    listed: list[list[Any]]
+    protocols: dict[str, dict[str, str]]
+    routes: dict[str, list[list[Any]]]
+
+
+def make_empty_settings() -> VisitSettings:
+    return VisitSettings(is_off=False, listed=[], protocols={}, routes={})
+
+
+class Site(NamedTuple):
+    """What stays the same of a visit from host to host, and from release to release. A project's record has
+    those that have answered, each with the last ``release`` of that project in which it did."""
+
+    project: str
+    service: str
+    scheme: str
+    name: str
+    path: str
+    port: int
+    inner_port: int
+    release: int = 0
+
+    def is_same(self, other: Site) -> bool:
+        """Return whether visitors get there in the same way, or only the host's port differs."""
+        if (self.project, self.scheme, self.name, self.path) != (other.project, *other[2:5]):
+            return False
+        return self.port == other.port or (self.service, self.inner_port) == (other.service, other.inner_port)
+
+
+class Answer(NamedTuple):
+    """What a visit has got.
+
+    - ``status``: 0 for no answer. ``problem`` then says why, as in "refuses the connection".
+    - ``has_text``: the body has the text that was looked for.
+    - ``expiry``: the end of the certificate, in seconds since the epoch; 0 if that is unknown.
+    - ``lifetime``: its length in seconds; 0 if it is self-signed, so that nothing is likely to renew it.
+    """
+
+    status: int = 0
+    problem: str = ""
+    has_text: bool = False
+    expiry: float = 0
+    lifetime: float = 0
+
+
+class Visit(NamedTuple):
+    """A request to a port of this host, and its ``answer``.
+
+    - ``project``, ``service``: whose site it is. Behind a ``proxy`` that routes by labels, that is not the
+      ``container`` which publishes the port.
+    - ``address``: the one to which the port is bound; ``inner_port`` is the container's.
+    - ``name``: the host name that is asked for; "" for none.
+    - ``statuses``, ``text``: what a listed visit expects.
+    - ``has_answered``: it has had a good answer before this one.
+    """
+
+    project: str
+    service: str
+    container: str
+    container_id: str
+    address: str
+    port: int
+    inner_port: int
+    scheme: str
+    name: str = ""
+    path: str = "/"
+    proxy: str = ""
+    is_listed: bool = False
+    statuses: Sequence[int] = ()
+    text: str = ""
+    has_answered: bool = False
+    answer: Answer = Answer()
+
+    @classmethod
+    def decode(cls, row: Sequence[Any]) -> Visit:
+        return cls._make((*row[:-1], Answer(*row[-1])))
+
+    @property
+    def site(self) -> Site:
+        return Site(self.project, self.service, self.scheme, self.name, self.path, self.port, self.inner_port)
+
+    @property
+    def is_routed(self) -> bool:
+        """Whether it asks a proxy for a name or a path that labels have given it."""
+        return bool(self.proxy) and not self.is_listed and (self.name, self.path) != ("", "/")
+
+    @property
+    def is_unrouted(self) -> bool:
+        """Whether the proxy has answered that it knows no such route. Traefik does that for a service that it
+        does not see, or that is not healthy."""
+        return self.is_routed and self.answer.status == 404 and self.answer.has_text
+
+    @property
+    def is_answered(self) -> bool:
+        """Whether it has a good answer. That may be a redirect, a login page or a 404."""
+        return 0 < self.answer.status < 500 and not self.is_unrouted
+
+    @property
+    def is_local(self) -> bool:
+        """Whether only its own host can call the port."""
+        return self.address == "::1" or self.address.startswith("127.")
+
+    @property
+    def is_on_all_addresses(self) -> bool:
+        return self.address in ("0.0.0.0", "::")  # noqa: S104
+
+    def format_url(self, host: str) -> str:
+        """Return the URL that a visitor would type, given the name or the address of the visit's host."""
+        name = self.name or (host if self.is_on_all_addresses else self.address)
+        return f"{self.scheme}://{format_authority(self.scheme, name, self.port)}{self.path}"
+
+    def describe_answer(self) -> str:
+        """Return the answer as a predicate for the URL."""
+        if self.is_unrouted:
+            return "answers 404, as the proxy does if it has no such route"
+        return f"answers {self.answer.status}" if self.answer.status else self.answer.problem
+
+    def describe_mismatch(self) -> str:
+        """Return how the answer to a listed visit differs from the expected one; "" if it does not."""
+        status = self.answer.status
+        if not (status in self.statuses if self.statuses else 0 < status < 400):
+            expected = " or ".join(map(str, self.statuses))
+            return self.describe_answer() + (f", and not {expected}" if status and expected else "")
+        if self.text and not self.answer.has_text:
+            return f"{self.describe_answer()} without the text '{self.text}'"
+        return ""
+
+
+def format_authority(scheme: str, name: str, port: int) -> str:
+    """Return a host and a port as a URL has them."""
+    return (f"[{name}]" if ":" in name else name) + ("" if port == DEFAULT_PORTS[scheme] else f":{port}")
+
+
+class VisitOrder(TypedDict, total=False):
+    """Which visits a host is to make.
+
+    - ``projects``: without this key, all that it has records of.
+    - ``networks``: also the Compose projects that have a container on one of these.
+    - ``settings``: by project, in place of the recorded ones.
+    - ``is_patient``: a site that has never answered gets as much time as the others.
+    """
+
+    projects: list[str]
+    networks: list[str]
+    settings: dict[str, VisitSettings]
+    is_patient: bool

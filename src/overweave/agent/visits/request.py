@@ -1,0 +1,166 @@
+"""Makes one visit. It goes to an address of this host, whatever names, redirects or proxy variables say."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import socket
+import time
+
+from overweave.agent.linux.sockets import get_address_family
+from overweave.agent.model.records import is_ip
+from overweave.agent.model.visits import Answer, Visit, format_authority
+
+from .certificates import read_validity
+
+USER_AGENT = "Overweave-visit"
+VISIT_SECONDS, MAX_BYTES = 10.0, 256 * 1024
+"""For the whole visit, and the whole response."""
+BODY_SECONDS = 0.3
+"""How long a body that nobody looks at is read. Servers log an error if a client hangs up at once."""
+STATUS_LINE = re.compile(rb"HTTP/\d(?:\.\d)? ([1-9]\d\d)\b")
+END_OF_HEAD = re.compile(rb"\n\r?\n")
+LENGTH = re.compile(rb"\ncontent-length:[ \t]*(\d{1,18})")
+CHUNKED = re.compile(rb"\ntransfer-encoding:[ \t]*chunked")
+CHUNK_SIZE = re.compile(rb"(?:\r\n)?([0-9a-fA-F]{1,8})[^\n]{0,200}\n")
+
+
+class NoAnswer(Exception):
+    """Its message is a predicate for the URL."""
+
+
+def make_visit(visit: Visit, seconds: float = VISIT_SECONDS) -> Visit:
+    """Return a visit with its answer, after ``seconds`` at the latest."""
+    exchange = Exchange(visit, seconds)
+    try:
+        exchange.run()
+        problem = ""
+    except NoAnswer as e:
+        problem = str(e)
+    except socket.timeout:
+        problem = f"gives no answer within {seconds:g} s"
+    except ConnectionRefusedError:
+        problem = "refuses the connection"
+    except ConnectionError:
+        problem = "closes the connection without an answer"
+    except OSError as e:
+        # Of an error of TLS, only the reason is short.
+        reason = str(getattr(e, "reason", "") or "").lower().replace("_", " ")
+        problem = f"fails in TLS: {reason}" if reason else f"can't be reached: {e.strerror or e}"
+    finally:
+        exchange.close()
+    return visit._replace(answer=exchange.answer._replace(problem=problem))
+
+
+class Exchange:
+    """A request and its response. ``answer`` has what is known so far."""
+
+    def __init__(self, visit: Visit, seconds: float) -> None:
+        self.answer = Answer()
+        self._visit, self._deadline = visit, time.monotonic() + seconds
+        self._socket: socket.socket | None = None
+        self._buffer, self._room = b"", MAX_BYTES
+
+    def run(self) -> None:
+        """Raises `NoAnswer` and `OSError`."""
+        visit = self._visit
+        self._connect()
+        name = visit.name or ("localhost" if visit.is_on_all_addresses else visit.address)
+        lines = (
+            f"GET {visit.path} HTTP/1.1",
+            f"Host: {format_authority(visit.scheme, name, visit.port)}",
+            f"User-Agent: {USER_AGENT}",
+            "Accept: */*",
+            "Connection: close",
+        )
+        self._limit_time().sendall("\r\n".join((*lines, "", "")).encode())
+        status, head = self._read_head()
+        while status < 200:
+            status, head = self._read_head()
+        if not (visit.is_listed and visit.text):
+            self._deadline = min(self._deadline, time.monotonic() + BODY_SECONDS)
+        body = self._read_body(head)
+        self.answer = self.answer._replace(status=status, has_text=visit.text.encode() in body)
+
+    def close(self) -> None:
+        if self._socket:
+            self._socket.close()
+
+    def _connect(self) -> None:
+        visit = self._visit
+        loopback = "::1" if ":" in visit.address else "127.0.0.1"
+        address = loopback if visit.is_on_all_addresses else visit.address
+        if not is_ip(address):
+            raise NoAnswer("is not bound to an address")
+        self._socket = socket.socket(get_address_family(address), socket.SOCK_STREAM)
+        self._limit_time().connect((address, visit.port))
+        if visit.scheme == "https":
+            self._begin_tls()
+
+    def _begin_tls(self) -> None:
+        try:
+            # Imported late: it takes memory and time, and some hosts' Python lacks it.
+            import ssl
+        except ImportError:
+            raise NoAnswer("can't be visited, because the host's Python has no ssl module") from None
+        # The peer is a port of this host, and gets no secret. Its certificate is often a private one.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+        try:
+            secured = context.wrap_socket(self._limit_time(), server_hostname=self._visit.name or None)
+        except ssl.SSLEOFError:
+            raise ConnectionResetError from None
+        except ValueError:
+            raise NoAnswer("has a name that TLS does not take") from None
+        self._socket = secured
+        expiry, lifetime = read_validity(secured.getpeercert(binary_form=True) or b"")
+        self.answer = Answer(expiry=expiry, lifetime=lifetime)
+
+    def _limit_time(self) -> socket.socket:
+        """Return the socket, on which the next call ends by the deadline."""
+        assert self._socket
+        if (left := self._deadline - time.monotonic()) <= 0:
+            raise socket.timeout
+        self._socket.settimeout(left)
+        return self._socket
+
+    def _receive(self) -> bool:
+        """Add to the buffer. Return False at the end of the response, or of `MAX_BYTES`."""
+        data = self._limit_time().recv(self._room) if self._room else b""
+        self._buffer += data
+        self._room -= len(data)
+        return bool(data)
+
+    def _read_head(self) -> tuple[int, bytes]:
+        """Return the status and the headers, in lower case. What follows them stays in the buffer."""
+        searched = 0
+        while not (end := END_OF_HEAD.search(self._buffer, searched)):
+            searched = max(0, len(self._buffer) - 2)
+            if not b"HTTP/".startswith(self._buffer[:5]):
+                break
+            if not self._receive():
+                raise ConnectionResetError if self._room else NoAnswer("sends headers without end")
+        if not (end and (line := STATUS_LINE.match(self._buffer))):
+            raise NoAnswer("answers, but not in HTTP")
+        head, self._buffer = self._buffer[: end.end()], self._buffer[end.end() :]
+        return int(line[1]), head.lower()
+
+    def _read_body(self, head: bytes) -> bytes:
+        """Return as much of the body as arrives in time."""
+        length, is_chunked = LENGTH.search(head), CHUNKED.search(head)
+        size = int(length[1]) if length and not is_chunked else MAX_BYTES
+        with contextlib.suppress(OSError):
+            while len(self._buffer) < size and not (is_chunked and self._buffer.endswith(b"\n0\r\n\r\n")):
+                if not self._receive():
+                    break
+        return join_chunks(self._buffer) if is_chunked else self._buffer
+
+
+def join_chunks(data: bytes) -> bytes:
+    """Return the content of a body in chunks, which may be cut off."""
+    chunks, position = [], 0
+    while (size := CHUNK_SIZE.match(data, position)) and int(size[1], 16):
+        position = size.end() + int(size[1], 16)
+        chunks.append(data[size.end() : position])
+    return b"".join(chunks)

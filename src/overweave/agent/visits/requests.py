@@ -1,0 +1,33 @@
+"""The tool's requests about visits."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from overweave.agent.project.evidence import read_last_words
+from overweave.agent.project.project import HostProject
+from overweave.agent.project.state import read_records
+
+from .notes import TASKS_FILE, save_notes
+from .visitor import Visitor, make_visits
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from overweave.agent.model.visits import Visit, VisitOrder
+
+
+def visit_sites(project: HostProject, order: VisitOrder) -> list[Visit]:
+    """Make the visits of an order, and return them with their answers."""
+    entries = project.engine.get("/containers/json?all=1")
+    visits = Visitor(project.engine).list_visits(read_records()[0], entries, order)
+    visits = make_visits(visits, is_patient=order.get("is_patient", False))
+    if visits:
+        save_notes(TASKS_FILE, visits, {entry["Id"] for entry in entries})
+    return visits
+
+
+def read_logs(project: HostProject, containers: Sequence[str], lines: int) -> dict[str, str]:
+    """Return the last words of the containers with these IDs, as far as they still exist."""
+    inspected = filter(None, (project.engine.get(f"/containers/{key}/json") for key in containers))
+    return {container["Id"]: read_last_words(container, lines) for container in inspected}
