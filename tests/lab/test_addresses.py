@@ -91,9 +91,9 @@ class Site(Project):
         script = "docker ps -af label=io.overweave.hold --format {{.Names}}"
         return [name for number in (1, 2, 3) for name in self.on(number, script).split()]
 
-    def list_errors(self):
+    def list_errors(self, severities=("error",)):
         findings = json.loads(self.type("check", *self.hosts, "--json").out)["findings"]
-        return {finding["check"] for finding in findings if finding["severity"] == "error"}
+        return {finding["check"] for finding in findings if finding["severity"] in severities}
 
     @contextmanager
     def count_answers(self):
@@ -140,7 +140,7 @@ def test_nginx_of_another_project_follows_a_drain_and_a_repair_and_down_leaves_n
     site.on(3, "docker compose up -d --force-recreate web")
     # Compose returns before gossip has told the proxy's host of the new container.
     wait_for(lambda: edge.in_proxy("timeout 3 wget -qO- web:8000 || :") == "web-1\n", 60, "web by its name")
-    assert "addresses.translation" in site.list_errors()
+    assert "addresses.translation" in site.list_errors(("error", "warning"))
     site.run("repair").ok()
     assert (edge.fetch_pages(), site.list_errors()) == (["web-1", "admin-1"], set())
     site.run("restart", "web").ok()

@@ -51,10 +51,12 @@ def judge_addresses(decided: AddressDecisions) -> Iterator[Fault]:
     )
     for (host, name), found in by_client.items():
         problems = join_first_items([*map(_describe_mistranslation, found)], 3)
-        finding = error(
+        # Nothing shows that a client has ever called an address. If it does, `check` sees those calls fail.
+        is_misled = any(one.present for one in found)
+        finding = (error if is_misled else warning)(
             "addresses.translation",
             to_safe_line(f"{name} {problems}, in project {decided.project}", 500),
-            matters="its calls of these addresses fail",
+            matters=f"{'its' if is_misled else 'any'} calls of these addresses fail",
             fix=REPAIR_HINT,
             host=host,
         )
