@@ -7,6 +7,7 @@ import pytest
 from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.checkout import NETWORK, write_blog
 from tests.kernel.project_fleet.clients import Clients
+from tests.kernel.project_fleet.commands import open_session
 from tests.kernel.project_fleet.networks import KINDS, Overlay
 from tests.kernel.test_project_data import Shop
 
@@ -125,6 +126,24 @@ def test_address_that_docker_chose_is_held_once_its_container_is_replaced(projec
     site.b.do(f"docker run --detach --name=stranger --network={NETWORK} busybox")
     stranger, new = site.get_run("").addresses, site.get_run("api").addresses
     assert site.call([*pin, *chosen, *stranger]) == [*new, *new, *stranger]
+
+
+def test_address_that_a_client_only_may_remember_is_a_warning(project_hosts, tmp_path):
+    site = Site(project_hosts, tmp_path, Overlay(NETWORK))
+    site.b.engine.recreate_container(site.find(site.b, "api"))
+    site.find(site.a, "proxy").started -= 60
+    findings = tool.list_findings(open_session(project_hosts))
+    assert [f.severity for f in findings if f.check == "addresses.translation"] == ["warning"]
+
+
+def test_pin_from_the_move_off_a_bridge_is_recorded_and_goes_to_the_successor(project_hosts, tmp_path):
+    site = Site(project_hosts, tmp_path, Overlay(NETWORK))
+    pin = site.get_run("api").addresses
+    for host in project_hosts:
+        host.do("rm -f /srv/overweave/.state/shop.addresses")
+    site.write_release()
+    site.run("up")
+    assert (site.get_run("api").addresses, site.call(pin)) == (pin, pin)
 
 
 def test_proxy_that_remembers_two_replicas_reaches_two_after_each_update(project_hosts, tmp_path):

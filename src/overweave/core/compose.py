@@ -96,6 +96,7 @@ class ComposeProject:
     - ``has_builds``: some service has `build:`.
     - ``address_uses``: what works only where hosts have an address on its networks.
     - ``creatable``: the external networks that a run creates if no host has a network of their name.
+    - ``pinned``: the services whose containers get pins if a run moves them to a new network.
     """
 
     name: str
@@ -108,6 +109,7 @@ class ComposeProject:
     has_builds: bool = field(default=False, compare=False)
     address_uses: tuple[AddressUse, ...] = field(default=(), compare=False)
     creatable: tuple[str, ...] = field(default=(), compare=False)
+    pinned: tuple[str, ...] = field(default=(), compare=False)
 
     @property
     def routed_feature(self) -> str:

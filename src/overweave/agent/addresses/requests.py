@@ -15,6 +15,7 @@ from overweave.agent.linux.namespaces import enter_namespace
 from overweave.agent.linux.translations import read_translations, write_translations
 from overweave.agent.model.addresses import (
     HOLD_LABEL,
+    OWN_NETWORK_STACKS,
     AddressSurvey,
     Book,
     Endpoint,
@@ -46,9 +47,6 @@ from .holders import remove_holders
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
-
-OWN_NETWORK_STACKS = ("runsc", "gvisor", "kata")
-"""Runtimes whose containers' packets don't pass the rules of their namespace."""
 
 
 def list_addressed_projects(entries: Iterable[Any]) -> list[str]:

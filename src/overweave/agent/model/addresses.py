@@ -22,6 +22,8 @@ HOLD_LABEL, HOLD_PREFIX = "io.overweave.hold", "overweave-hold-"
 """A *holder* is an idle container that keeps Docker from giving an address away. The label has the
 project."""
 BOOK_SUFFIX = ".addresses"
+OWN_NETWORK_STACKS = ("runsc", "gvisor", "kata")
+"""Runtimes whose containers' packets don't pass the rules of their namespace."""
 SPARE_SECONDS = 120
 """How much longer than planned a container stays hidden from its clients, by name and by address. Then that
 ends by itself, in case the run was cut off."""

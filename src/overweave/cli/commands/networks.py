@@ -20,7 +20,6 @@ from overweave.networks.declared.selection import NetworkSelection
 from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.gather import gather_facts
 from overweave.remote.steps import LeaveNetwork, RemoveNetwork
-from overweave.remote.steps.endpoints import DetachContainer
 
 APPLY_OPTIONS = CHANGING.plus("skip_unreachable")
 NOTHING_TO_DO = "nothing to do: all listed networks are as wanted"
@@ -146,16 +145,17 @@ def _check_external_names(names: Sequence[str], removed: Sequence[str]) -> None:
 
 
 def _describe_losses(reconciliation: Reconciliation) -> str:
-    """Says which networks are removed, and which containers are disconnected; "" for none."""
+    """Says which networks are removed, and which containers are disconnected or moved; "" for none."""
     steps = reconciliation.plan.steps
     removed = [f"{s.name} on {s.host}" for s in steps if isinstance(s, RemoveNetwork)]
     disconnected = [f"{s.container} from {s.network_name}" for s in steps if isinstance(s, LeaveNetwork)]
-    disconnected += (
-        f"{s.container} from {s.network} for a moment" for s in steps if isinstance(s, DetachContainer)
-    )
     losses = {"These networks are removed": removed, "These containers are disconnected": disconnected}
     sentences = [f"{heading}: {', '.join(names)}." for heading, names in losses.items() if names]
-    return " ".join(filter(None, (*sentences, plan_text.format_restart_prompt(reconciliation.plan))))
+    sentences += (
+        plan_text.format_move_prompt(reconciliation.plan),
+        plan_text.format_restart_prompt(reconciliation.plan),
+    )
+    return " ".join(filter(None, sentences))
 
 
 @cluster_task(

@@ -6,7 +6,7 @@ Most imports are inside the functions: they load while the hosts connect, or onl
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -31,6 +31,7 @@ from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Severity
 from overweave.core.model import Batch
 from overweave.core.not_asked import UnreachableHosts, format_not_asked
+from overweave.core.wording import format_count
 from overweave.overlay.proof.choice import DEFAULT_CHECK_TIMEOUT, select_checks
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
@@ -214,43 +215,51 @@ def conclude_change(run: TaskRun, plan: Plan, matrix: Matrix, **extra_json: Any)
     )
 
 
-def asking(session: Session, *, yes: bool, stderr: bool, prints: bool = True) -> Callable[[Plan], None]:
-    """Return a callback that prints a plan, and asks for confirmation if the plan stops or disconnects
-    containers, or changes who may reach them.
+def asking(
+    session: Session,
+    *,
+    yes: bool,
+    stderr: bool,
+    prints: bool = True,
+    stopped: Sequence[tuple[str, str]] = (),
+    question: str = "",
+) -> Callable[[Plan], None]:
+    """Return a callback that prints a plan, and asks for confirmation if the plan stops or moves containers,
+    or changes who may reach them.
 
     ``yes`` skips the questions, and ``stderr`` prints the plan there instead of on stdout. Without
-    ``prints``, the caller has shown it.
+    ``prints``, the caller has shown it. The one question about containers also covers the caller's own
+    ``question``, and the ``stopped`` containers, each a name with its host.
     """
 
     def confirm_plan(plan: Plan) -> None:
-        """Print the plan, and ask before restarts, disconnections, and policy changes that allow more or cut
+        """Print the plan, and ask before restarts, moves, and policy changes that allow more or cut
         connections."""
         if not plan:
             return
-        from overweave.cli.report import access, cuts, plan_text, text, truncation
-        from overweave.remote.steps.endpoints import DetachContainer
+        from overweave.cli.report import access, cuts, plan_text, text
 
         if prints:
             text.console(stderr=stderr).print(plan_text.render_applied_plan(plan, session.fleet.names))
-        if question := plan_text.format_restart_prompt(plan):
+        if engines := plan_text.format_restart_prompt(plan):
             # Imported late: only a deployment with a store asks.
             from overweave.backends.choice import suggest_swarm_backend
 
-            alternative = suggest_swarm_backend(session.wanted, session.found.hosts)
-            confirm(f"{question} {alternative}".rstrip(), yes=yes)
-        if detached := dict.fromkeys(
-            (s.container, s.host) for s in plan.steps if isinstance(s, DetachContainer)
-        ):
-            detach_warning = "These lose their connections on the network, and may get other addresses"
-            confirm(f"{detach_warning}: {truncation.summarize_containers(detached)}.", yes=yes)
+            engines = f"{engines} {suggest_swarm_backend(session.wanted, session.found.hosts)}".rstrip()
+        moves = plan_text.format_move_prompt(plan)
+        if stopped and not (engines or moves):
+            prompt = f"Let {format_count(len(stopped), 'running container')} restart or stop?"
+            confirm(plan_text.format_move_prompt(plan, stopped), yes=yes, prompt=prompt)
+        elif parts := [*filter(None, (engines, plan_text.format_move_prompt(plan, stopped), question))]:
+            confirm(" ".join(parts), yes=yes)
         if widening := access.describe_widening(plan):
             if yes or not sys.stdin.isatty():
                 # Scripts have always widened a policy without --yes.
                 session.progress("", f"warning: {widening}")
             else:
                 confirm(widening, yes=False)
-        if question := cuts.format_cut_warning(plan):
-            confirm(question, yes=yes)
+        if cut := cuts.format_cut_warning(plan):
+            confirm(cut, yes=yes)
 
     return confirm_plan
 
@@ -424,9 +433,9 @@ def change_network(
 
         def confirm_replacement(plan: Plan) -> None:
             """Show the plan, and ask before the network is removed and recreated."""
-            asking(run.session, yes=yes, stderr=False)(plan)
-            if any(isinstance(step, RemoveNetwork) and step.name == wanted.name for step in plan.steps):
-                confirm(f"Network {wanted.name} is removed and made again with {wanted.subnet}.", yes=yes)
+            removes = any(isinstance(step, RemoveNetwork) and step.name == wanted.name for step in plan.steps)
+            question = f"Network {wanted.name} is removed and made again with {wanted.subnet}."
+            asking(run.session, yes=yes, stderr=False, question=question if removes else "")(plan)
 
         deployed = deploy_all_networks(run.session, replace_network=True, before=confirm_replacement).whole
         run.update_translations(deployed.plan)

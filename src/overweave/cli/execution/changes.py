@@ -20,9 +20,7 @@ from overweave.cli.report.projects import (
 )
 from overweave.cli.report.serialise import build_json_report
 from overweave.cli.report.stranded import describe_stranded
-from overweave.cli.report.truncation import MAX_REMINDER_LENGTH, summarize_containers
 from overweave.core.errors import UsageError
-from overweave.core.wording import format_count
 from overweave.inventory.compose.read import read_project_name
 from overweave.projects.change.kinds import Survey
 from overweave.projects.change.model import Change
@@ -38,7 +36,7 @@ from .executor import FleetContext
 from .options import CHANGING, exit_unless
 from .projects import UPDATE_HELP, Selection, choose_sources
 from .runner import TaskRun
-from .session import confirm, describe_current_run
+from .session import describe_current_run
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -112,14 +110,18 @@ class _Dialogue:
         new = Plan(tuple(stage for stage in stages if stage.steps))
         self._seen.update((step.host, str(step)) for step in plan.steps)
         self._show_news(planned, new)
-        asking(run.session, yes=run.options.yes, stderr=run.files.on_stdout, prints=False)(new)
+        asks_own = is_first and any(project.changes for project in planned.projects)
+        question = planned.change.question if asks_own else ""
         stopped = [(name, s.host) for s in new.steps if isinstance(s, ServiceStep) for name in s.restarts]
-        if planned.change.question and is_first and any(project.changes for project in planned.projects):
-            confirm(planned.change.question, yes=run.options.yes)
-        elif stopped:
-            names = summarize_containers(stopped, MAX_REMINDER_LENGTH)
-            question = f"Let {format_count(len(stopped), 'running container')} restart or stop?"
-            confirm(f"These may restart or stop: {names}.", yes=run.options.yes, prompt=question)
+        ask = asking(
+            run.session,
+            yes=run.options.yes,
+            stderr=run.files.on_stdout,
+            prints=False,
+            stopped=() if question else stopped,
+            question=question,
+        )
+        ask(new)
 
     def _show_news(self, planned: ChangePlan, new: Plan) -> None:
         from overweave.cli.report.change_plan import render_applied_change

@@ -15,6 +15,7 @@ from overweave.core.model import IDLE_PREFIXES
 from overweave.core.wording import format_count, join_first_items
 from overweave.overlay.engines.restarts import describe_deleted
 from overweave.remote.steps import Plan, RestartEngine, Step, UpgradeEngine, WriteFile
+from overweave.remote.steps.endpoints import RESTART_REASON, DetachContainer
 from overweave.remote.steps.packages import list_docker_install_hosts
 
 from . import access, cuts
@@ -33,6 +34,7 @@ from .truncation import (
 MAX_HOST_SECTIONS = 10
 """The maximum number of hosts whose differing steps are shown."""
 IP_ADDRESS_PATTERN = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}|[0-9a-f]{1,4}(?::[0-9a-f]{0,4}){2,7}")
+MOVED_RUNNING = "containers that move to the new network while they run"
 STAGE_LABELS = {
     "rows": "FDB and neighbour entries",
     "authority": "CA",
@@ -87,6 +89,34 @@ def format_restart_prompt(plan: Plan) -> str:
     return " ".join([*parts, *describe_deleted(plan)])
 
 
+def _list_moved_running(plan: Plan) -> list[tuple[str, str]]:
+    steps = (step for step in plan.steps if isinstance(step, DetachContainer) and step.runs_on)
+    return [*dict.fromkeys((step.container, step.host) for step in steps)]
+
+
+def _list_move_warnings(plan: Plan) -> list[str]:
+    steps = (step for step in plan.steps if isinstance(step, DetachContainer) and step.warning)
+    return [*dict.fromkeys(step.warning for step in steps)]
+
+
+def format_move_prompt(plan: Plan, also_stopped: Sequence[tuple[str, str]] = ()) -> str:
+    """Return the text to confirm before a plan moves containers to a new network, or stops the
+    ``also_stopped`` ones; "" if it does neither. Each is a name with its host, and appears once."""
+    restarting = (step for step in plan.steps if step.why == RESTART_REASON)
+    stopped = [*also_stopped, *((name, step.host) for step in restarting for name in step.restarts)]
+    groups = {
+        f"These {'may restart or stop' if also_stopped else 'restart on the new network'}": stopped,
+        "These move to the new network while they run, and may lose their connections": [
+            moved for moved in _list_moved_running(plan) if moved not in stopped
+        ],
+    }
+    return " ".join(
+        f"{heading}: {summarize_containers(dict.fromkeys(containers), MAX_REMINDER_LENGTH)}."
+        for heading, containers in groups.items()
+        if containers
+    )
+
+
 def describe_interruptions(plan: Plan, *also_stopped: str) -> str:
     """Describe the engines and containers that a plan stops, and the connections that its access policy
     blocks; "" for none.
@@ -122,12 +152,12 @@ def render_plan_effects(result: Plan, *, brief: bool = False, max_stopped_length
     """Yield what a plan restarts, deletes and blocks. With a ``max_stopped_length``, the containers that have
     the same hosts stand together."""
     engines = [step.host for step in result.steps if "engine" in step.restarts]
-    stopped = [
+    stopped = dict.fromkeys(
         (name, step.host)
         for step in result.steps
         for name in step.restarts
         if name != "engine" and not name.startswith(IDLE_PREFIXES)
-    ]
+    )
     if list_docker_install_hosts(result.steps):
         yield Text("then: preflight of the new engines, and a second plan with the overlay", style="bold")
     restarts = {
@@ -142,6 +172,9 @@ def render_plan_effects(result: Plan, *, brief: bool = False, max_stopped_length
         restarts = {"engines and containers that restart or stop": ""}
     for label, names in restarts.items():
         yield Text(f"{label}: {names or 'none'}", style="yellow" if names else "")
+    if moving := [moved for moved in _list_moved_running(result) if moved not in stopped]:
+        yield Text(f"{MOVED_RUNNING}: {summarize_containers(moving)}")
+    yield from (Text(f"warning: {warning}", style="yellow") for warning in _list_move_warnings(result))
     yield from (Text(sentence, style="bold") for sentence in describe_deleted(result))
     yield from access.list_changes(result)
     yield from cuts.render_cuts(result)

@@ -1,4 +1,4 @@
-"""Moves running containers from a network that a plan replaces to its successor.
+"""Moves containers from a network that a plan replaces to its successor.
 
 That works for every network that exists separately on each host: a local bridge, or a routed network. An
 overlay in use is refused instead. Each host rolls back alone, and so could not count on its return.
@@ -6,10 +6,10 @@ overlay in use is refused instead. Each host rolls back alone, and so could not 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network, ip_address, ip_network
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from overweave.core.declared_networks import OVERLAY
 from overweave.core.errors import Refused, raise_refusals
@@ -18,6 +18,7 @@ from overweave.core.protocols import call_ignoring_404
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.session import Session
 from overweave.remote.facts.base.parsing import get_nested
+from overweave.remote.facts.docker.containers import SHARED_NETWORK_PREFIX
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.migration import extract_endpoint_settings
 from overweave.remote.steps import (
@@ -32,11 +33,14 @@ from overweave.remote.steps import (
     abbreviate_names,
     make_plan,
 )
-from overweave.remote.steps.endpoints import DetachContainer, ReattachContainer
+from overweave.remote.steps.endpoints import RESTART_REASON, DetachContainer, ReattachContainer
 
 from .network import build_existing_network_spec, find_existing_overlay
 from .network_in_use import list_network_user_containers
 from .pins import find_holders, is_pinned
+
+if TYPE_CHECKING:
+    from .moved_clients import Mover
 
 REPLACEMENT_REASON = "its network is replaced"
 DEFAULT_OVERLAY_POOL = {"Subnet": "10.0.0.0/24"}
@@ -47,16 +51,50 @@ Place = tuple[str, str]
 """The names of a host and of a network there."""
 
 
-def add_reconnections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
-    """Return the plan with steps that detach containers from the replaced networks and reattach them. Raises
-    `Refused`, or `FleetError` with several of them, if a container could not be reattached."""
+def add_reconnections(
+    session: Session, facts: FleetFacts, plan: Plan, pinned: Collection[tuple[str, str]] = ()
+) -> Plan:
+    """Return the plan with steps that move the containers of the replaced networks, and restart those that
+    may remember addresses. Raises `Refused`, or `FleetError` with several of them, if a container could not
+    be reattached.
+
+    The containers of the ``pinned`` pairs of a project and a service get pins, so that they need no second
+    restart for that.
+    """
     if not (successors := _find_successors(facts, plan)):
         return plan
-    detached = session.each(successors, lambda place: _plan_detaching(session, facts, plan, *place)).all()
+    # Imported late: a network is seldom replaced.
+    from overweave.remote.steps.moved_containers import StartMovedContainers, StopMovedContainers
+
+    from .moved_clients import MovedClients
+    from .moved_pins import give_pins
+
+    places = group_by_key(successors.keys())
+    found = session.each(places, lambda host: _inspect_movers(session, facts, host, places[host])).all()
+    movers = [mover for own in found.values() for mover in own]
+    detached = {place: _plan_detaching(found[place[0]], plan, *place) for place in successors}
     needless: dict[Place, list[RemoveContainer]] = {}
     for place, steps in detached.items():
         detached[place], needless[place] = fit_pins(facts, successors[place], steps)
+    detached = give_pins(facts, successors, detached, pinned)
     raise_refusals(check_moves(facts, successors, [step for steps in detached.values() for step in steps]))
+    clients = MovedClients(movers, _group_neighbours(facts, detached))
+    detached = {place: [*map(clients.describe_fate, steps)] for place, steps in detached.items()}
+    waves = clients.list_waves()
+    start = StartMovedContainers("", RESTART_REASON, waves)
+    stops = [StopMovedContainers(host, RESTART_REASON, waves) for host in start.hosts]
+    return _insert_moves(plan, successors, detached, needless, stops, [start] if waves else [])
+
+
+def _insert_moves(
+    plan: Plan,
+    successors: Mapping[Place, Mapping[str, Any]],
+    detached: Mapping[Place, Sequence[DetachContainer]],
+    needless: Mapping[Place, Sequence[Step]],
+    stops: Sequence[Step],
+    starts: Sequence[Step],
+) -> Plan:
+    """Return the plan with the steps of the moves around those of the networks."""
 
     def plan_reattaching(places: Sequence[Place]) -> list[Step]:
         steps = (step for place in places for step in reversed(detached.get(place, [])))
@@ -74,16 +112,34 @@ def add_reconnections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
         replace(stage, steps=tuple(substep for step in stage.steps for substep in expand_step(step)))
         for stage in plan.stages
     ]
+    # No stage of their own: an engine's restart may be put before this one, and its gate would commit them.
+    first = _list_stages_with(stages, RemoveNetwork)[0]
+    stages[first] = replace(stages[first], steps=(*stops, *stages[first].steps))
     # One host creates an overlay for all, and the anchors bring it to the others.
-    ready = 1 + max(
-        index
-        for index, stage in enumerate(stages)
-        if any(isinstance(step, RemoveNetwork | CreateNetwork | RunContainer) for step in stage.steps)
-    )
+    ready = 1 + _list_stages_with(stages, RemoveNetwork, CreateNetwork, RunContainer)[-1]
     joining = plan_reattaching([place for place, spec in successors.items() if spec["Driver"] == OVERLAY])
     return make_plan(
-        *stages[:ready], Stage("moved containers", tuple(joining), guarded=True), *stages[ready:]
+        *stages[:ready],
+        Stage("moved containers", tuple(joining), guarded=True),
+        Stage("restarts", tuple(starts), guarded=True),
+        *stages[ready:],
     )
+
+
+def _list_stages_with(stages: Sequence[Stage], *kinds: type) -> list[int]:
+    return [index for index, stage in enumerate(stages) if any(isinstance(s, kinds) for s in stage.steps)]
+
+
+def _group_neighbours(
+    facts: FleetFacts, detached: Mapping[Place, Sequence[DetachContainer]]
+) -> list[list[DetachContainer]]:
+    """Group the steps whose containers could call each other: those of a bridge, or of a routed network."""
+
+    def locate(host: str, name: str) -> Place:
+        network = facts.hosts[host].network(name)
+        return "" if network and network.spans_hosts else host, name
+
+    return [*group_by_key((locate(*place), s) for place, steps in detached.items() for s in steps).values()]
 
 
 def _find_successors(facts: FleetFacts, plan: Plan) -> dict[Place, Mapping[str, Any]]:
@@ -104,20 +160,34 @@ def _find_successors(facts: FleetFacts, plan: Plan) -> dict[Place, Mapping[str, 
     return successors
 
 
-def _plan_detaching(
-    session: Session, facts: FleetFacts, plan: Plan, host: str, network: str
-) -> list[DetachContainer]:
+def _inspect_movers(session: Session, facts: FleetFacts, host: str, networks: Collection[str]) -> list[Mover]:
+    """Return a host's containers on these networks, and those that share the namespace of another."""
+    from overweave.remote.facts.docker.sockets import read_socket_uses
+
+    from .moved_clients import Mover
+
+    movers = [
+        Mover(host, container, call_ignoring_404(session.hosts[host].engine.container, container.name) or {})
+        for container in facts.hosts[host].containers
+        if not {*networks}.isdisjoint(container.networks) or container.mode.startswith(SHARED_NETWORK_PREFIX)
+    ]
+    pids = {m.container.name: pid for m in movers if (pid := get_nested(m.details, "State", "Pid"))}
+    uses = read_socket_uses(session.hosts[host], pids)
+    return [replace(mover, use=uses.get(mover.container.name)) for mover in movers]
+
+
+def _plan_detaching(movers: Sequence[Mover], plan: Plan, host: str, network: str) -> list[DetachContainer]:
     """Plan to detach the containers which the plan leaves on a host's network. Raises `Refused`."""
     planned = [step for step in plan.steps if step.host == host]
     leaving = {step.name for step in planned if isinstance(step, RemoveContainer)}
     leaving |= {s.container for s in planned if isinstance(s, LeaveNetwork) and s.network_name == network}
     steps = []
-    for container in facts.hosts[host].containers:
+    for mover in movers:
+        container = mover.container
         name, mode = container.name, container.mode
         if network not in container.networks or name in leaving:
             continue
-        inspected = call_ignoring_404(session.hosts[host].engine.container, name) or {}
-        if (endpoint := get_nested(inspected, "NetworkSettings", "Networks", network)) is None:
+        if (endpoint := get_nested(mover.details, "NetworkSettings", "Networks", network)) is None:
             continue
         if mode not in (*container.networks, "") and str(endpoint.get("NetworkID")).startswith(mode):
             raise Refused(

@@ -22,6 +22,7 @@ class AddressScope:
     """What a run knows beyond the hosts' surveys.
 
     - ``fixed``: the project's networks, each with the addresses that the user has given to services.
+    - ``pinned``: the services that have no such address.
     - ``has_all_hosts``: it is known to skip none.
     - ``seconds``: for how long it may hide a container.
     - ``began``: its start, in seconds since the epoch.
@@ -31,6 +32,7 @@ class AddressScope:
     has_all_hosts: bool = False
     seconds: float = 0
     began: float = 0
+    pinned: Collection[str] = ()
 
 
 class Mistranslation(NamedTuple):
@@ -64,6 +66,7 @@ class AddressDecisions:
                 name,
                 leaving=leaving,
                 fixed=scope.fixed.get(name, ()),
+                pinned=scope.pinned,
                 skips_hosts=self.skips_hosts,
             )
             for name in fleet.networks

@@ -8,9 +8,9 @@ from ipaddress import IPv4Address, IPv4Network
 from overweave.agent.model.addresses import Claim, Lease, Pin
 from overweave.agent.model.placement import Placement
 from overweave.core.grouping import group_by_key
+from overweave.overlay.planning.address_pools import derive_address6, is_in_pool, iter_free_addresses
 
 from .fleet import Attached, FleetAddresses
-from .pools import derive_address6, is_in_pool, iter_free_addresses
 
 CLOCK_MARGIN_SECONDS = 60
 """By so much the clocks of two users' machines may differ."""
@@ -18,7 +18,8 @@ CLOCK_MARGIN_SECONDS = 60
 
 class Leases:
     """``leases`` is what the book is to have. The ``leaving`` containers count as gone, but still occupy
-    their addresses. The user has given the ``fixed`` addresses to services."""
+    their addresses. The user has given the ``fixed`` addresses to services, and none to the ``pinned``
+    services."""
 
     def __init__(
         self,
@@ -29,11 +30,13 @@ class Leases:
         *,
         leaving: Collection[str] = (),
         fixed: Collection[str] = (),
+        pinned: Collection[str] = (),
         skips_hosts: bool,
     ) -> None:
         self.fleet, self.project, self.placement, self.network = fleet, project, placement, network
         self.skips_hosts = skips_hosts
         """Clients on a skipped host may still translate an idle address, so nobody may get that."""
+        self._pinned = pinned
         self._fixed, attached = fixed, fleet.list_attached(network)
         self._recorded = fleet.books.get(project, {}).get(network, {})
         self.occupants = group_by_key(
@@ -78,6 +81,7 @@ class Leases:
         endpoint = owner.endpoint
         is_same = former is not None and former["service"] == endpoint["service"]
         is_pin = bool(former and former["is_pin"] and is_same and endpoint["is_asked"])
+        is_pin |= former is None and self._has_unrecorded_pin(owner)
         # In a swarm, a container that is just being removed looks as if it had asked for its address.
         is_known = former is not None and former["container"] == endpoint["container"]
         if endpoint["is_asked"] and not (is_pin or is_known):
@@ -92,6 +96,12 @@ class Leases:
             changed=former["changed"] if former else 0,
         )
         return lease if lease == former else self._stamp(lease)
+
+    def _has_unrecorded_pin(self, owner: Attached) -> bool:
+        """Return whether a container has a pin from its move to the network, which precedes all records."""
+        endpoint, network = owner.endpoint, self.fleet.networks[self.network][owner.host]
+        is_ours = endpoint["is_asked"] and endpoint["service"] in self._pinned
+        return is_ours and is_in_pool(network, endpoint["address"])
 
     def _describe_unowned(self, address: str, lease: Lease) -> Lease | None:
         """Return what becomes of a lease whose address no member has; None if it ends."""

@@ -7,10 +7,10 @@ from itertools import cycle
 
 from overweave.agent.model.addresses import Pin, Translation
 from overweave.core.grouping import group_by_key
+from overweave.overlay.planning.address_pools import can_choose
 
 from .fleet import Attached
 from .leases import Leases
-from .pools import can_choose
 
 
 def translate_addresses(leases: Leases, *, hides: bool) -> dict[str, Translation]:

@@ -24,12 +24,14 @@ from overweave.overlay.changes import apply_plan
 from overweave.overlay.doctor.proxies import find_shortsighted_proxies
 from overweave.overlay.gather import gather_after_election
 from overweave.overlay.interface.lookup import backend_of, describe_control_plane
+from overweave.overlay.planning.abandoned import RemoveOldCopy
 from overweave.overlay.planning.fence import list_fenced_hosts
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.overlay.units.monitor import plan_monitor_program_update
 from overweave.projects.addresses.promises import find_small_networks
 from overweave.projects.hosts.addresses import update_translations
+from overweave.projects.planning.addresses import list_pinned_services
 from overweave.projects.planning.obstacles import (
     check_gateway_ports,
     find_missing_networks,
@@ -53,6 +55,11 @@ class NetworkWork(NamedTuple):
     proof: Matrix | None = None
     findings: Sequence[Finding] = ()
     is_trusted: bool = False
+
+    @property
+    def has_changed_containers(self) -> bool:
+        """Whether what the projects' plans have found is outdated."""
+        return any(isinstance(step, ReattachContainer | RemoveOldCopy) for step in self.plan.steps)
 
 
 def preview_networks(session: Session, planned: ChangePlan) -> NetworkWork:
@@ -108,7 +115,7 @@ def prepare_networks(session: Session, planned: ChangePlan, confirm: Callable[[P
         ).whole
         work = NetworkWork(deployed.plan, deployed.matrix)
         if any(isinstance(step, ReattachContainer) for step in deployed.plan.steps):
-            update_translations(session)
+            update_translations(session, {summary.name: summary.pinned for summary in summaries})
     if not shutting_out or (work.proof and work.proof.failed):
         return work
     for host in planned.lost_hosts:
@@ -127,8 +134,8 @@ def _warn_of_small_networks(session: Session, planned: ChangePlan, plan: Plan, w
 
 def _list_summaries(planned: ChangePlan) -> tuple[ComposeProject, ...]:
     return tuple(
-        replace(project.bundle.summary, creatable=_list_creatable(project.bundle))
-        for project in planned.projects
+        replace(bundle.summary, creatable=_list_creatable(bundle), pinned=list_pinned_services(bundle))
+        for bundle in (project.bundle for project in planned.projects)
     )
 
 

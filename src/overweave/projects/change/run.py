@@ -16,7 +16,6 @@ from overweave.overlay.changes import apply_plan
 from overweave.overlay.check.run import check_projects
 from overweave.overlay.check.verdict import CheckVerdict
 from overweave.overlay.gather import begin_gathering
-from overweave.overlay.planning.abandoned import RemoveOldCopy
 from overweave.overlay.probing.check_agents import CheckAgents
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
@@ -95,7 +94,7 @@ def run_change(session: Session, change: Change, operator: Operator, *, dry_run:
         networks = prepare_networks(session, planned, lambda plan: operator.confirm(planned, plan))
         if networks.proof and networks.proof.failed:
             return Outcome(planned, networks.plan, networks.proof)
-        if not planned.is_complete or any(isinstance(step, RemoveOldCopy) for step in networks.plan.steps):
+        if not planned.is_complete or networks.has_changed_containers:
             planned = plan_change(session, change, orders)
         if not planned.is_complete:
             raise Refused(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 from overweave.agent.addresses.requests import forget_addresses
 from overweave.core.frozen import frozen
@@ -51,11 +51,16 @@ def _list_own_projects(facts: FleetFacts) -> list[str]:
     return [name for name in names if foreign.isdisjoint(facts.books.get(name, ()))]
 
 
-def update_translations(session: Session) -> None:
-    """Bring the books, translations and holders of all projects in line with their containers."""
-    scope, host = AddressScope(has_all_hosts=not session.not_asked), session.fleet.names[0]
+def update_translations(session: Session, pinned: Mapping[str, Collection[str]] | None = None) -> None:
+    """Bring the books, translations and holders of all projects in line with their containers. ``pinned`` has
+    the services that a move may have pinned, by project."""
     steps = (
-        TranslateAddresses(host, "containers may have other addresses now", RemoteProject(name), scope)
+        TranslateAddresses(
+            session.fleet.names[0],
+            "containers may have other addresses now",
+            RemoteProject(name),
+            AddressScope(has_all_hosts=not session.not_asked, pinned=(pinned or {}).get(name, ())),
+        )
         for name in session.found.books
     )
     apply_plan(session, make_plan(Stage("addresses", tuple(steps))))

@@ -9,9 +9,17 @@ from overweave.projects.addresses.decisions import AddressDecisions, AddressScop
 from overweave.projects.addresses.fleet import FleetAddresses
 from overweave.projects.addresses.promises import Demand, Doubt, describe_unpinned, find_doubts
 from overweave.projects.addresses.steps import TranslateAddresses
+from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.remote.steps import Stage
 
 from .decisions import Decisions
+
+
+def list_pinned_services(bundle: Bundle) -> tuple[str, ...]:
+    """Return the services whose addresses Overweave chooses."""
+    jobs = bundle.find_awaited(JOB_CONDITION)
+    services = bundle.services.items()
+    return tuple(name for name, service in services if not (service.has_fixed_address or name in jobs))
 
 
 class AddressPlanner:
@@ -22,6 +30,7 @@ class AddressPlanner:
         watch = decided.intent.watch or max(monitors, default=0)
         self.scope = AddressScope(
             fixed={name: fixed.get(name, []) for name in summary.network_names.values()},
+            pinned=list_pinned_services(decided.bundle),
             has_all_hosts=not decided.intent.away,
             seconds=decided.intent.seconds + decided.intent.drain + watch,
             began=decided.intent.time,

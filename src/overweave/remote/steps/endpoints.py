@@ -23,6 +23,7 @@ from .remedy import Phase, Remedy
 MASK_UPDATE_SECONDS = 5.0
 """How long to try to change a subnet's address mask while engines write to it."""
 NOT_FOUND_ERRORS = ("not found",)
+RESTART_REASON = "programs may remember addresses of the old network"
 NOT_CONNECTED = "is not connected to"
 """The engine's error if there is nothing to disconnect. Its status is 500, as of an internal error."""
 
@@ -83,14 +84,17 @@ class DetachContainer(HostStep):
     """Disconnect a container from a network that is about to be replaced. ``settings`` are the container's
     present endpoint settings, kept for reconnecting it.
 
-    ``pins`` is None unless `up` has chosen the container's addresses. It is then the part of their
-    ``IPAMConfig`` that the new network allows.
+    ``pins`` is None unless `up` chooses the container's addresses. It is then their ``IPAMConfig`` on the new
+    network. ``runs_on`` if it is a user's, and is moved while it runs. A ``warning`` says what the move may
+    leave for the user to do.
     """
 
     container: str
     network: str
     settings: Mapping[str, Any] = field(repr=False)
     pins: Mapping[str, Any] | None = field(default=None, repr=False)
+    runs_on: bool = field(default=False, repr=False)
+    warning: str = field(default="", repr=False)
 
     def __str__(self) -> str:
         return f"disconnect {self.container} from {self.network} for a moment"

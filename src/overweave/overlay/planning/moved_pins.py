@@ -1,0 +1,52 @@
+"""Pins the containers of the services that `up` runs, while they move to a new network. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from overweave.agent.model.addresses import can_pin, read_network
+from overweave.remote.facts.docker.attachments import PROJECT, SERVICE
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.steps.endpoints import DetachContainer
+
+from .address_pools import derive_address6, iter_free_addresses
+from .moved_clients import ONE_OFF
+from .pins import collect_service_addresses
+
+
+def give_pins(
+    facts: FleetFacts,
+    successors: Mapping[tuple[str, str], Mapping[str, Any]],
+    detached: Mapping[tuple[str, str], Sequence[DetachContainer]],
+    services: Collection[tuple[str, str]],
+) -> dict[tuple[str, str], list[DetachContainer]]:
+    """Return the steps of each host and network, with a pin for each container of these pairs of a project
+    and a service that has no address of its own there. `up` records them as it begins."""
+    taken = {network: _list_taken(facts, network) for _, network in detached}
+    for step in (step for steps in detached.values() for step in steps):
+        taken[step.network].update(step.fixed_addresses)
+
+    def give_pin(step: DetachContainer) -> DetachContainer:
+        labels = next((c.labels for c in facts.hosts[step.host].containers if c.name == step.container), {})
+        is_service = (labels.get(PROJECT), labels.get(SERVICE)) in services and labels.get(ONE_OFF) != "True"
+        spec = successors[step.host, step.network]
+        if not is_service or step.fixed_addresses or not can_pin(spec):
+            return step
+        network = read_network(spec)
+        if not (address := next(iter_free_addresses(network, taken[step.network]), "")):
+            return step
+        taken[step.network].add(address)
+        pins = {"IPv4Address": address, "IPv6Address": derive_address6(network, address)}
+        own = step.next_settings.get("IPAMConfig", {})
+        return replace(step, pins={key: value for key, value in {**own, **pins}.items() if value})
+
+    return {place: [*map(give_pin, steps)] for place, steps in detached.items()}
+
+
+def _list_taken(facts: FleetFacts, network: str) -> set[str]:
+    """Return the addresses that services, or the containers of other hosts, have on a network already."""
+    attachments = (a for engine in facts.engines.values() for a in engine.attachments)
+    used = {attachment.address for attachment in attachments if attachment.network_name == network}
+    return used | collect_service_addresses(facts, network)

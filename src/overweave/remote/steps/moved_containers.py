@@ -1,0 +1,193 @@
+"""Steps that stop containers before their network is replaced, and start them on its successor."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from collections.abc import Sequence
+from dataclasses import field
+from typing import NamedTuple
+
+from overweave.core.command import change
+from overweave.core.errors import DeadlineExceeded, OverweaveError
+from overweave.core.frozen import frozen
+from overweave.core.protocols import Activity, Json, call_ignoring_404
+from overweave.remote.undo import UndoRecord, format_recorded_container
+
+from .base import HostStep, MeshStep, abbreviate_names
+from .containers import StartContainers
+from .context import StepContext
+
+HEALTH_SECONDS = 120
+"""For so long a container waits for one that it needs healthy. Then it starts in any case."""
+STEADY_SECONDS = 2
+"""A proxy that does not find its server ends within that time."""
+SETTLE_SECONDS = 60
+_START_ON_HOST = 'sh "${0%/*}/take-back" start'
+_START_FAILED_AGAIN = """\
+for try in 1 2 3 4 5; do
+  sleep {seconds}
+  failed=$(docker inspect -f '{{{{if and .State.ExitCode (not .State.Running)}}}}{{{{.Name}}}}{{{{end}}}}' \\
+    {names} 2> /dev/null | tr -d /)
+  [ -n "$failed" ] || break
+  docker start $failed > /dev/null 2>&1
+done
+"""
+
+
+class Restart(NamedTuple):
+    """A container that restarts. It ``is_awaited`` if later ones need it healthy.
+
+    One that ``has_fixed_address`` runs until its turn: while it is stopped, Docker may give that to another.
+    """
+
+    host: str
+    name: str
+    is_paused: bool = False
+    is_awaited: bool = False
+    has_fixed_address: bool = False
+
+
+Waves = Sequence[Sequence[Restart]]
+"""Containers in the order of their starts. Those of one wave start together."""
+
+
+def _render_stop(waves: Waves) -> str:
+    names = (shlex.join(r.name for r in wave if not r.has_fixed_address) for wave in reversed(waves))
+    return "".join(f"docker stop {words} > /dev/null 2>&1\n" for words in names if words)
+
+
+def _render_start(wave: Sequence[Restart]) -> str:
+    fixed = shlex.join(restart.name for restart in wave if restart.has_fixed_address)
+    first = f"docker restart {fixed} > /dev/null 2>&1\n" if fixed else ""
+    return f"{first}{_START_ON_HOST} {shlex.join(restart.name for restart in wave)}\n"
+
+
+def _select_host(waves: Waves, host: str) -> Waves:
+    own = ([restart for restart in wave if restart.host == host] for wave in waves)
+    return [wave for wave in own if wave]
+
+
+@frozen
+class StopMovedContainers(HostStep):
+    """Stop a host's containers, the clients first, while they still reach each other."""
+
+    waves: Waves = field(repr=False)
+
+    def __str__(self) -> str:
+        return f"stop {', '.join(self.restarts)} for a moment"
+
+    @property
+    def restarts(self) -> tuple[str, ...]:
+        own = _select_host(self.waves, self.host)
+        return tuple(restart.name for wave in reversed(own) for restart in wave)
+
+    def run(self, context: StepContext) -> None:
+        engine = context.engine(self.host)
+        for wave in reversed(_select_host(self.waves, self.host)):
+            names = (restart.name for restart in wave if not restart.has_fixed_address)
+            context.each(names, lambda name: call_ignoring_404(engine.stop_container, name))
+
+    def undo(self) -> UndoRecord:
+        """Return the script that restarts the containers, which are back on their former network by then.
+
+        It stops them first: after a power loss, the engine has started some before they were back.
+        """
+        waves = _select_host(self.waves, self.host)
+        restarts = [restart for wave in waves for restart in wave]
+        names = shlex.join(restart.name for restart in restarts)
+        paused = [format_recorded_container(r.name, paused=True) for r in restarts if r.is_paused]
+        return UndoRecord(
+            "engine",
+            _render_stop(waves)
+            + "".join(map(_render_start, waves))
+            + _START_FAILED_AGAIN.format(seconds=STEADY_SECONDS, names=names)
+            + f"{_START_ON_HOST} {shlex.join(paused)}\n",
+        )
+
+
+@frozen
+class StartMovedContainers(MeshStep):
+    """Start the containers of all hosts, wave by wave, and see that they keep running."""
+
+    waves: Waves = field(repr=False)
+
+    def __str__(self) -> str:
+        groups = (", ".join(dict.fromkeys(restart.name for restart in wave)) for wave in self.waves)
+        return f"start {', then '.join(groups)} again"
+
+    @property
+    def _all(self) -> list[Restart]:
+        return [restart for wave in self.waves for restart in wave]
+
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(restart.host for restart in self._all))
+
+    def run(self, context: StepContext) -> None:
+        for wave in self.waves:
+            context.each(
+                (restart for restart in wave if restart.has_fixed_address),
+                lambda r: call_ignoring_404(context.engine(r.host).restart_container, r.name),
+            )
+            self._start(context, wave)
+            for restart in (restart for restart in wave if restart.is_awaited):
+                _await_health(context, restart)
+        self._start_failed_again(context)
+        for restart in (restart for restart in self._all if restart.is_paused):
+            if _read_state(context, restart).get("Status") == "running":
+                pause = change("docker", "-H", "unix:///var/run/docker.sock", "pause", restart.name)
+                context.do(restart.host, pause)
+
+    def _start(self, context: StepContext, restarts: Sequence[Restart]) -> None:
+        context.each(restarts, lambda r: StartContainers(r.host, self.why, (r.name,)).run(context))
+
+    def _start_failed_again(self, context: StepContext) -> None:
+        """Start the containers that end, as those do which need a later one without saying so. Raises
+        `OverweaveError` if one keeps ending."""
+        deadline = context.clock.monotonic() + SETTLE_SECONDS
+        while True:
+            before = context.each(self._all, lambda restart: _read_state(context, restart))
+            context.clock.pause(STEADY_SECONDS)
+            after = context.each(self._all, lambda restart: _read_state(context, restart))
+            if not (failed := [r for r in self._all if _has_failed(before[r], after[r])]):
+                return
+            if context.clock.monotonic() > deadline:
+                raise _make_failure(failed)
+            # Docker itself retries those with a restart policy.
+            self._start(context, [restart for restart in failed if not after[restart]["Running"]])
+
+    def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
+        return (UndoRecord("engine", f"{_render_stop(_select_host(self.waves, host))}true\n"),)
+
+
+def _read_state(context: StepContext, restart: Restart) -> Json:
+    """Return a container's state; nothing if it is gone."""
+    return (call_ignoring_404(context.engine(restart.host).container, restart.name) or {}).get("State") or {}
+
+
+def _has_failed(before: Json, after: Json) -> bool:
+    if not after.get("Running"):
+        return bool(after.get("ExitCode"))
+    return bool(after.get("Restarting")) or before.get("StartedAt") != after.get("StartedAt")
+
+
+def _await_health(context: StepContext, restart: Restart) -> None:
+    def has_verdict() -> bool:
+        state = _read_state(context, restart)
+        return not state.get("Running") or (state.get("Health") or {}).get("Status") != "starting"
+
+    context.progress(restart.host, Activity(f"waiting until {restart.name} is healthy"))
+    with contextlib.suppress(DeadlineExceeded):
+        context.wait(has_verdict, HEALTH_SECONDS, interval=0.2, longest=0.5)
+
+
+def _make_failure(failed: Sequence[Restart]) -> OverweaveError:
+    first = failed[0]
+    names = abbreviate_names(restart.name for restart in failed if restart.host == first.host)
+    return OverweaveError(
+        f"{names} kept ending after the restart on the new network",
+        host=first.host,
+        hint=f"`docker logs {shlex.quote(first.name)}` there says why. A proxy needs all its servers to run: "
+        "start those, and run the same command again",
+    )
