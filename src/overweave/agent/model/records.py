@@ -27,8 +27,8 @@ SWARM_TASK_LABEL = "com.docker.swarm.task.id"
 started again would run beside the new one."""
 KINDS = PEERS, NAMES, EGRESS, PORTS, POLICY = "peers", "names", "egress", "ports", "policy"
 """What a user depends on. The name of each check begins with one of these."""
-PLACEMENT = "placement"
-"""The kind of the checks of projects. Their results have an `Ailment.alias` as ``source_id``."""
+PLACEMENT, VISITS = "placement", "visits"
+"""The kinds of the checks of projects. Their results have an `Ailment.alias` as ``source_id``."""
 REACH, SIZE, LOOKUP = "peers.reach", "peers.size", "names.lookup"
 ISOLATED = "peers.isolation"
 TO_FLEET, TO_TARGET, NO_TARGET = "egress.fleet", "egress.target", "egress.unmeasured"
@@ -266,7 +266,7 @@ class Accept(NamedTuple):
         """Return whether this entry marks the failed measurement as intended."""
         # Egress is a matter of the sender's host alone.
         hosts = (result.source_host, *([result.target_host] if result.kind != EGRESS else []))
-        alias = result.source_id if result.kind == PLACEMENT else ""
+        alias = result.source_id if result.kind in (PLACEMENT, VISITS) else ""
         return self.covers(result.check, hosts, filter(None, (result.source, result.target, alias)))
 
 

@@ -151,6 +151,11 @@ class Visit(NamedTuple):
         return 0 < self.answer.status < 500 and not self.is_unrouted
 
     @property
+    def is_passed(self) -> bool:
+        """Whether it has the expected answer or, if it is not listed, a good one."""
+        return not self.describe_mismatch() if self.is_listed else self.is_answered
+
+    @property
     def is_local(self) -> bool:
         """Whether only its own host can call the port."""
         return self.address == "::1" or self.address.startswith("127.")

@@ -13,6 +13,7 @@ from overweave.agent.model.records import Result, encode_json_word
 from .state import (
     HANGS,
     STALE_SECONDS,
+    STARTING,
     STOPPED,
     WARNING,
     HostFigures,
@@ -59,13 +60,18 @@ class VerdictPublisher:
         date: float,
         seconds: float,
         figures: HostFigures = NO_FIGURES,
+        *,
+        is_waiting: bool = False,
     ) -> None:
         """Update the monitor's state with the results of a round of probes, and write it out.
 
-        ``date`` is when the round ended, and ``seconds`` its duration.
+        ``date`` is when the round ended, and ``seconds`` its duration. A monitor that has just started
+        gives no verdict while it ``is_waiting`` for a site's first answer.
         """
         with self._lock:
             self._last_round = now = self._clock()
+            if is_waiting and self.state.why == STARTING:
+                self._last_red = now
             holding = now - self._last_red < HOLD_SECONDS
             state = self.state.apply_round(results, containers, date, seconds, holding=holding)
             self._publish(state.add_figures(figures))

@@ -19,16 +19,24 @@ from overweave.agent.model.health import (
     judge_disks,
     judge_homeless,
     judge_project,
+    judge_visits,
     list_unfinished,
     name_service,
 )
 from overweave.agent.model.placement import STATE_FOLDER, ProjectRecord, describe_damage
-from overweave.agent.model.records import LOCK_PATH, MAX_FIELD_ITEMS, MAX_TEXT_LENGTH, Listing, Result
+from overweave.agent.model.records import LOCK_PATH, MAX_FIELD_ITEMS, MAX_TEXT_LENGTH, VISITS, Listing, Result
 from overweave.agent.project.state import read_records
 from overweave.agent.runtime.engine import EngineClient, EngineError
+from overweave.agent.visits.notes import MONITOR_FILE, TASKS_FILE, save_notes
+from overweave.agent.visits.visitor import Visitor
+
+from .sites import shorten_url
+from .visit_watch import VisitRepeater, VisitWatch
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
+
+    from overweave.agent.model.visits import Visit
 
 BLIND_SECONDS = 60
 """For so long, the last observation stands if the engine keeps silent about a container that it starts."""
@@ -60,14 +68,18 @@ class ChangeExcuses:
 
 class ProjectWatch:
     """Observes and judges a host's projects. ``witnesses`` are the other hosts that the next round should
-    ask, because they may stand in for a sick replica."""
+    ask, because they may stand in for a sick replica. ``visits`` have the answers that were last judged."""
 
     def __init__(self, host: str, *, keeps_notes: bool = False) -> None:
         self.witnesses: list[str] = []
+        self.visits: Sequence[Visit] = ()
         self._host, self._keeps_notes = host, keeps_notes
         self._engine = EngineClient(ENGINE_SECONDS)
         self._observer = HealthObserver(self._engine, ENGINE_SECONDS)
         self._surveyor, self._excuses = ContainerSurveyor(host), ChangeExcuses()
+        self._visitor = Visitor(self._engine)
+        self._visit_watch = VisitWatch(VisitRepeater(_is_locked_for_change))
+        self._containers: set[str] = set()
         self._stamps: object = None
         self._records: dict[str, ProjectRecord] = {}
         self._damage: dict[str, str] = {}
@@ -79,17 +91,24 @@ class ProjectWatch:
         """The used share of the fullest disk."""
         return max((disk.used_share for disk in self._seen[1].disks), default=0)
 
+    @property
+    def is_waiting_for_visits(self) -> bool:
+        return self._visit_watch.is_waiting
+
     def survey_host(self) -> Survey:
         """Survey the host's containers, and observe the projects. Raises `EngineError`."""
         return self._surveyor.survey()._replace(serving=self.observe_projects().serving[:MAX_FIELD_ITEMS])
 
     def observe_projects(self) -> HostHealth:
-        """Look at the projects' containers, data and disks. Raises `EngineError`."""
+        """Look at the projects' containers, data and disks, and list their visits. Raises `EngineError`."""
         self._reload_changed_records()
         try:
             health = HostHealth()
             if self._records:
-                health = self._observer.observe(self._records, self._engine.get("/containers/json?all=1"))
+                entries = self._engine.get("/containers/json?all=1")
+                self._containers = {entry["Id"] for entry in entries}
+                health = self._observer.observe(self._records, entries)
+                health = health._replace(visits=self._visitor.list_visits(self._records, entries, {}))
             self._seen, self._seen_time = (self._records, health), time.monotonic()
         except (EngineError, OSError, LookupError, TypeError, ValueError) as e:
             if time.monotonic() - self._seen_time > BLIND_SECONDS:
@@ -116,10 +135,17 @@ class ProjectWatch:
         for project, record in records.items():
             ailments += judge_project(project, record, health, serving)
             ailments += self._judge_record(project, record, members)
+        ailments += self._judge_visits(health.visits)
         self.witnesses = [*dict.fromkeys(_iter_witnesses(ailments, records, serving))][: 2 * MAX_ASKED_HOSTS]
         changing = [name for name, record in records.items() if _is_changing(record)]
         is_locked = any(ailment.is_error for ailment in ailments) and _is_locked_for_change()
         return self._excuses.excuse_errors(ailments, changing, time.monotonic(), is_locked=is_locked)
+
+    def _judge_visits(self, wanted: Sequence[Visit]) -> list[Ailment]:
+        self.visits = self._visit_watch.follow_visits(wanted)
+        if self.visits:
+            save_notes(MONITOR_FILE if self._keeps_notes else TASKS_FILE, self.visits, self._containers)
+        return [ailment for _, ailment in judge_visits(self.visits, self._host, time.time())]
 
     def _judge_record(
         self, project: str, record: ProjectRecord, members: Collection[str]
@@ -162,6 +188,7 @@ def describe_ailment(ailment: Ailment, host: str) -> Result:
         source_host=host,
         source=ailment.container or ailment.alias,
         source_id=ailment.alias,
+        target=shorten_url(ailment.path) if ailment.check.startswith(VISITS) else "",
         target_id=f"{ailment.check} {ailment.container}{ailment.path}"[:MAX_TEXT_LENGTH],
         problem=ailment.line[:MAX_TEXT_LENGTH],
     )

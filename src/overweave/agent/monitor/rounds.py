@@ -14,6 +14,7 @@ from overweave.agent.model.records import (
     NO_ENGINE,
     POOL_FULL,
     SUSPECT,
+    VISITS,
     Host,
     Listing,
     ProbeSettings,
@@ -25,6 +26,7 @@ from .call_watch import CallWatch
 from .output import VerdictPublisher
 from .peers import PeerRotation
 from .project_watch import ProjectWatch, describe_ailment
+from .sites import list_site_figures
 from .state import HostFigures
 from .surveys import SurveyCache
 
@@ -100,18 +102,24 @@ class RoundScheduler:
         probe_start = time.monotonic()
         in_turn = self._neighbours.rotating_host
         results = self._rounds.run(survey, others, more, in_turn.name if in_turn else "")
+        if is_waiting := self._projects.is_waiting_for_visits and not problem:
+            results.append(Result(VISITS, SUSPECT, source_host=self._host, problem="a visit is under way"))
         failing = {result.target_host for result in results if result.state in (SUSPECT, FAILED)}
         self._neighbours.advance(survey.listing, others, failing)
         self.suspects = [result for result in results if result.state == SUSPECT]
         now = time.monotonic()
         fullest = max((pool.used / pool.size for pool in survey.host.pools), default=0.0)
+        failed_urls = {r.target for r in results if r.kind == VISITS and r.state == FAILED}
         figures = HostFigures(
             fullest,
             self._projects.disk_use,
             sum(found.endpoints[0].container.startswith(ANCHOR_PREFIX) for found in survey.containers),
             tuple(w for w in warnings if not any(rule.covers_result(w) for rule in self._settings.accepts)),
+            tuple(list_site_figures(() if problem else self._projects.visits, self._host, failed_urls)),
         )
-        self._output.end_round(results, len(survey.containers), time.time(), now - self._started, figures)
+        self._output.end_round(
+            results, len(survey.containers), time.time(), now - self._started, figures, is_waiting=is_waiting
+        )
         # Failures of a young container don't count yet, so one in a restart loop must not hurry the rounds.
         young = {e.id for listing in (survey.listing, *others.values()) for e in listing.endpoints if e.young}
         if any(young.isdisjoint((result.source_id, result.target_id)) for result in self.suspects):

@@ -23,6 +23,8 @@ from overweave.agent.model.records import (
     decode_records,
 )
 
+from .sites import SiteFigure, list_site_samples
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
@@ -41,6 +43,8 @@ METRIC_HELP = {
     "addresses_used_ratio": "Share of the addresses in use, in the fullest pool",
     "disk_used_ratio": "Share of the space or the inodes in use, on the fullest disk of Docker or of data",
     "project_problems": "Errors and warnings about the projects' services, data and disks",
+    "visit_ok": "1 if a site answers as it should, 0 if it lets visitors down",
+    "certificate_expiry_timestamp_seconds": "When the certificate of a listed visit expires",
     "round_seconds": "How long the last round took",
     "round_timestamp_seconds": "When the last round ended",
 }
@@ -54,6 +58,7 @@ class HostFigures(NamedTuple):
     disk_use: float = 0.0
     anchors: int = 0
     warnings: tuple[Result, ...] = ()
+    sites: tuple[SiteFigure, ...] = ()
 
 
 class MonitorState(NamedTuple):
@@ -68,8 +73,9 @@ class MonitorState(NamedTuple):
     - ``pool_use``, ``disk_use``: the used share of the fullest address pool, and of the fullest disk.
     - ``anchors``: how many of the ``containers`` are Overweave's own.
     - ``warnings``: what is wrong with projects, and does not make the host unhealthy.
+    - ``sites``: what the metrics say of the visits.
 
-    Earlier monitors lack the last three or four.
+    Earlier monitors lack up to five of the last.
     """
 
     host: str
@@ -85,6 +91,7 @@ class MonitorState(NamedTuple):
     disk_use: float = 0.0
     anchors: int = 0
     warnings: tuple[Result, ...] = ()
+    sites: tuple[SiteFigure, ...] = ()
 
     @classmethod
     def decode(cls, value: Any) -> MonitorState:
@@ -99,6 +106,7 @@ class MonitorState(NamedTuple):
                 decode_records(Result, failures),
                 *(float(figures.pool_use), float(figures.disk_use), int(figures.anchors)),
                 decode_records(Result, figures.warnings or []),
+                tuple(map(SiteFigure.decode, figures.sites)),
             )
         except (TypeError, OverflowError) as e:
             raise ValueError(f"this is no state of a monitor: {e}") from None
@@ -178,8 +186,8 @@ def _sanitize_text(text: str) -> str:
 
 
 def format_monitor_metrics(state: MonitorState) -> str:
-    """Render the state in Prometheus' text format. The number of series depends neither on the containers nor
-    on the fleet."""
+    """Render the state in Prometheus' text format. The number of series has a limit, whatever the containers
+    and the fleet."""
     failed = ((r.check, r.network, r.source, r.target_host, r.target) for r in state.failed)
     named = dict.fromkeys(tuple(map(_sanitize_text, values)) for values in failed)
     labels = ("check", "network", "container", "target_host", "target")
@@ -194,6 +202,7 @@ def format_monitor_metrics(state: MonitorState) -> str:
         "project_problems": count_project_problems(
             [*((r.check, "error") for r in state.failed), *((r.check, "warning") for r in state.warnings)]
         ),
+        **list_site_samples(state.sites),
         "round_seconds": [((), round(state.seconds, 3))],
         "round_timestamp_seconds": [((), round(state.time, 3))],
     }

@@ -27,13 +27,22 @@ groups:
           description: "`overweave check` shows which one, and on which host the policy does not hold."
 
       - alert: OverweaveProjectFailing
-        expr: overweave_project_problems{severity="error"}
+        expr: overweave_project_problems{severity="error", check!~"visits.*"}
         for: 30s
         labels:
           severity: critical
         annotations:
           summary: "A project has the error {{ $labels.check }} on {{ or $labels.host $labels.network }}"
           description: "`overweave check` names the service or the disk, and has the log and the next step."
+
+      - alert: OverweaveSiteFailing
+        expr: overweave_visit_ok == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.url }} lets visitors down on {{ or $labels.host $labels.target_host }}"
+          description: "`overweave check` has the answer, the log of project {{ $labels.project }} and the next step."
 
       # The warning about a single crash ends after 15 minutes.
       - alert: OverweaveProjectDegraded
@@ -43,7 +52,7 @@ groups:
           severity: warning
         annotations:
           summary: "A project has the warning {{ $labels.check }} on {{ or $labels.host $labels.network }}"
-          description: "`overweave check` names the sick replica or the nearly full disk."
+          description: "`overweave check` names the sick replica, the nearly full disk or the certificate."
 
       # A job of another name counts for a day after it last had a monitor's metrics.
       - alert: OverweaveMonitorDown

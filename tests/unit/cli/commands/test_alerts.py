@@ -10,6 +10,7 @@ import yaml
 from tests.prometheus import run_promtool
 
 from overweave.agent.model.records import FAILED, REACH, Result
+from overweave.agent.monitor.sites import SiteFigure
 from overweave.agent.monitor.state import MonitorState, format_monitor_metrics
 
 MONITOR, CRON = '{job="node",instance="a",host="web1"}', '{job="node",instance="a",network="net"}'
@@ -19,6 +20,8 @@ UP, CLOSED = 'up{job="node",instance="a"}', f"overweave_ports_closed{MONITOR}"
 LOCKED = f'overweave_check_incomplete{CRON[:-1]},reason="locked"}}'
 HOLE = f'overweave_probe_failed{MONITOR[:-1]},check="policy.forbidden"}}'
 PROBLEM = f'overweave_project_problems{MONITOR[:-1]},check="placement.unhealthy",severity="%s"}}'
+SITE = f'overweave_visit_ok{MONITOR[:-1]},project="shop",url="http://shop.test/"}}'
+VISIT_PROBLEM = PROBLEM.replace("placement.unhealthy", "visits.certificate")
 HEALTHY_SERIES = {
     ROUNDS: "0+60x90",
     VERDICT: "1x90",
@@ -49,6 +52,12 @@ CASES = {
         {12: "", 16: "AddressesLow"},
     ),
     "a crash loop": ({PROBLEM % "error": "_x10 1x4 stale"}, {10: "", 11: "ProjectFailing", 16: ""}),
+    "a site fails": (
+        {SITE: "1x9 0x4 1x9", VISIT_PROBLEM % "error": "_x10 1x4 stale"},
+        {10: "", 11: "SiteFailing", 16: ""},
+    ),
+    "a site fails for a moment": ({SITE: "1x9 0 1x9"}, {10: "", 11: ""}),
+    "a certificate runs out": ({SITE: "1x30", VISIT_PROBLEM % "warning": "1x30"}, {21: "ProjectDegraded"}),
     "one crash": ({PROBLEM % "warning": "1x15 stale"}, {15: "", 21: ""}),
     "a replica stays sick": ({PROBLEM % "warning": "1x30"}, {21: "ProjectDegraded"}),
     "check is red": ({CHECKED: "1x9 0x4 1x9"}, {10: "CheckFailed", 12: "CheckFailed", 15: ""}),
@@ -125,5 +134,6 @@ def test_unhealthy_alert_describes_failed_probe(rules, labels, line):
 
 def test_monitor_metrics_pass_promtool_check():
     failure = Result(REACH, FAILED, 'a"b\\', "web1", "new\nline", problem="no answer")
-    for state in (MonitorState("web1"), MonitorState("web1").apply_round([failure], 1, 1e9, 0.1)):
+    visited = MonitorState("web1", sites=(SiteFigure("shop", 'https://a/"', False, 2e9),))
+    for state in (visited, MonitorState("web1"), MonitorState("web1").apply_round([failure], 1, 1e9, 0.1)):
         assert run_promtool("check", "metrics", stdin=format_monitor_metrics(state)) == ""

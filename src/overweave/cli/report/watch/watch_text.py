@@ -8,7 +8,7 @@ from datetime import datetime
 
 from rich.text import Text
 
-from overweave.agent.model.records import FAILED, PLACEMENT, REMOTE_PORT, Result
+from overweave.agent.model.records import FAILED, PLACEMENT, REMOTE_PORT, VISITS, Result
 from overweave.cli.report.proof.matrix import BAD_STYLE, GOOD_STYLE, MAX_NAME_LENGTH, WARNING_STYLE
 from overweave.cli.report.truncation import format_host_ranges
 from overweave.core.grouping import group_by_key
@@ -104,7 +104,7 @@ def _list_failure_entries(view: FleetView) -> Iterator[LabelledText]:
 
 def _name_target(result: Result) -> str:
     """Return what sets a failure apart from the others of its check and host. Each service gets an entry."""
-    return result.source_id if result.kind == PLACEMENT else result.target_host
+    return result.source_id if result.kind in (PLACEMENT, VISITS) else result.target_host
 
 
 def _fit_entries(entries: Sequence[LabelledText], wrapped: list[Text], width: int, height: int) -> list[Text]:
