@@ -34,6 +34,7 @@ nav:
       - playbooks.md
       - upgrading.md
       - on-the-hosts.md
+  - Go back to plain Compose: leave.md
   - Check and fix:
       - check.md
       - health.md

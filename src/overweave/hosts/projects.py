@@ -95,7 +95,7 @@ def describe_leftovers(facts: FleetFacts) -> Iterator[str]:
     for name in facts.placements:
         yield (
             f"the data of {name} stays, and so do its files and secrets in {ROOT}: "
-            f"`overweave down -p {quote(name)} --volumes` removes them"
+            f"`overweave down -p {quote(name)} --files` removes those, and keeps the data"
         )
 
 

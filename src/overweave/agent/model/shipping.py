@@ -24,6 +24,11 @@ PERMIT = "permit"
 CHANGES = (WRITE, DELETE, REPLACE, SET_ASIDE, PERMIT)
 LEFT_OVER = "left over"
 """The user no longer has the file, and it stays, because it is in a writable mount."""
+GENERATED_FILES = (".env", "compose.overweave.yaml", "compose.override.yml")
+"""`up` writes these for Compose. The copies of the user's files of these names get `ORIGINAL_SUFFIX`."""
+ORIGINAL_SUFFIX = ".original"
+COMPOSE_FILES = (*GENERATED_FILES, *(name + ORIGINAL_SUFFIX for name in GENERATED_FILES))
+"""They have the variables or lead to them, so they are no part of a mounted folder that they lie in."""
 DATA_SUFFIXES = (".db", ".sqlite", ".sqlite3", ".log", ".sock")
 LITTER = re.compile(
     r"(?:^|/)(?:\.DS_Store|\._[^/]*|Thumbs\.db|__pycache__|[^/]*~|\.[^/]*\.sw[op]|\.#[^/]*|#[^/]*#)(?:/|$)"

@@ -104,17 +104,31 @@ def _find_need(project: HostProject, index: MountIndex, key: str, place: Place, 
         return get_name(users[0][0])
     if is_within(project.record["folder"], place.path):
         return "the project's Compose files"
-    for claim in claims:
-        if claim.mark == UNREADABLE:
-            return f"perhaps the project {claim.project}, whose record can't be read"
-        if claim.mark != LEFT and _overlaps(place, claim.place):
-            return f"the project {claim.project}"
+    if claimant := _find_claimant(place, claims):
+        return claimant
     for other in (other for other, mark in project.record["data"].items() if mark == OWN and other != key):
         path = locate_data(project, other).path
         if path and (is_within(path, place.path) or is_within(place.path, path)):
             parts = parse_key(other)
             return parts.volume or parts.path or f"{parts.service}:{parts.target}"
     return ""
+
+
+def _find_claimant(place: Place, claims: list[Claim]) -> str:
+    for claim in claims:
+        if claim.mark == UNREADABLE:
+            return f"perhaps the project {claim.project}, whose record can't be read"
+        if claim.mark != LEFT and _overlaps(place, claim.place):
+            return f"the project {claim.project}"
+    return ""
+
+
+def find_other_user(project: HostProject, place: Place) -> str:
+    """Return a container that mounts a place and is not the project's, or another project that needs it."""
+    for entry, _ in index_mounts(project).list_users(place):
+        if get_label(entry, "project") != project.name:
+            return get_name(entry)
+    return _find_claimant(place, _list_claims(project))
 
 
 def remove_copy(project: HostProject, key: str, path: str, fingerprint: str) -> None:

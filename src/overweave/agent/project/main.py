@@ -31,6 +31,9 @@ from overweave.agent.data.verification import (
 from overweave.agent.images.archives import send_image
 from overweave.agent.images.copies import describe_image, find_image, receive_image
 from overweave.agent.images.making import build_images, list_image_volumes, pull_by_digest, pull_image
+from overweave.agent.leaving.handover import hand_over_data
+from overweave.agent.leaving.remains import survey_remains
+from overweave.agent.leaving.removal import forget_project, remove_own_files, remove_project_folder
 from overweave.agent.readiness.waiting import await_services
 from overweave.agent.readiness.watching import watch_services
 
@@ -96,6 +99,7 @@ UNLOCKED: tuple[Any, ...] = (
     list_sharing_groups,
     inspect_copies,
     list_copies,
+    survey_remains,
     read_history,
     read_drain,
     read_snapshot,
@@ -149,11 +153,16 @@ WRITING: tuple[Any, ...] = (
     update_history,
     mark_host,
     remove_secrets,
+    remove_own_files,
+    hand_over_data,
+    remove_project_folder,
+    forget_project,
 )
 INSPECTING: tuple[Any, ...] = (
     inspect_project,
     inspect_copies,
     list_copies,
+    survey_remains,
     survey_moves,
     survey_room,
     find_hidden_data,

@@ -74,6 +74,13 @@ def remove_releases(project: HostProject) -> None:
     _prune_images(project, set(), {name for names in named for name in names})
 
 
+def remove_own_tags(project: HostProject) -> None:
+    """Take all of the project's own tags from the images, and keep those."""
+    entries = project.engine.get("/images/json")
+    for entry in entries:
+        _remove_tags_only([tag for tag in list_tags(entry) if _is_our_tag(project, tag)], entry, entries)
+
+
 def _tag_images(project: HostProject, images: Iterable[HostImage]) -> None:
     """Give images their tags as those of a release."""
     for image in (image for image in images if image.id):
@@ -134,9 +141,8 @@ def _is_release_tag(tag: str) -> bool:
 
 
 def _is_our_tag(project: HostProject, tag: str) -> bool:
-    is_second_tag = any(
-        tag.startswith(f"{project.name}-{name}:kept-".lower()) for name in project.record["started"]
-    )
+    services = {*project.record["started"], *project.record["kept_images"]}
+    is_second_tag = any(tag.startswith(f"{project.name}-{name}:kept-".lower()) for name in services)
     prefix = make_release_tag(project.name, "")
     return is_second_tag or tag[:-12] in (prefix, spell_former_tag(prefix))
 
@@ -157,6 +163,9 @@ def _rename_former_tags(project: HostProject, key: str, tags: Iterable[str]) -> 
 def _remove_tags_only(tags: list[str], entry: Any, entries: list[Any]) -> None:
     """Remove tags and keep their image. Docker deletes an image with its last tag, but not when that
     moves."""
+    if tags and {*list_tags(entry)} - {*tags}:
+        run_program("", "docker", "rmi", "--no-prune", *tags)
+        return
     other = next((e["Id"] for e in entries if e is not entry and list_tags(e)), "")
     for tag in tags if other else ():
         run_program("", "docker", "tag", other, tag)

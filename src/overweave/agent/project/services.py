@@ -11,7 +11,6 @@ from overweave.agent.data.exposed_files import ChangedFile
 from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import (
     ARRIVED,
-    DRAIN_FILE,
     OWN,
     ROOT,
     STATE_FOLDER,
@@ -21,6 +20,7 @@ from overweave.agent.model.placement import (
     is_anonymous,
     is_replaced,
 )
+from overweave.agent.model.shipping import COMPOSE_FILES
 from overweave.agent.runtime.serving import hide_containers
 
 from .files import delete_unused_files
@@ -29,6 +29,7 @@ from .inspection import digest_inputs
 from .origins import read_signature
 from .places import index_mounts, inspect_data, list_used_keys, locate_data, observe_data
 from .project import HostProject, create_root, run_program
+from .records import remove_records
 from .releases import remove_releases
 from .replacement import Rollout, RolloutOrder, drain_containers, replace_containers
 from .starts import Starter
@@ -36,8 +37,6 @@ from .state import get_label
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
-
-VARIABLE_FILES = (".env", ".env.original", "compose.overweave.yaml")
 
 
 def start_services(
@@ -179,11 +178,9 @@ def remove_secrets(project: HostProject) -> None:
     """Remove the shipped files and the releases from a host that leaves. Its data stays."""
     project.record["started"], manifest = {}, project.manifest
     # The variables also go from a folder that has data.
-    for path in (f"{project.record['folder']}/{name}" for name in VARIABLE_FILES):
+    for path in (f"{project.record['folder']}/{name}" for name in COMPOSE_FILES):
         if path in manifest and read_signature(path) == manifest[path].signature:
             os.unlink(path)
-    if os.path.exists(DRAIN_FILE):
-        os.unlink(DRAIN_FILE)
     _remove_files(project)
 
 
@@ -204,9 +201,4 @@ def _remove_files(project: HostProject) -> None:
         )
         return
     run_program("", "find", f"{ROOT}/{project.name}", "-type", "d", "-empty", "-delete")
-    for suffix in ("files", "json"):
-        os.unlink(f"{STATE_FOLDER}/{project.name}.{suffix}")
-    if os.listdir(ROOT) == [os.path.basename(STATE_FOLDER)]:
-        with contextlib.suppress(OSError):
-            os.rmdir(STATE_FOLDER)
-            os.rmdir(ROOT)
+    remove_records(project)

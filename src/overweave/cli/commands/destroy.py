@@ -25,6 +25,7 @@ from overweave.hosts.projects import describe_leftovers
 from overweave.inventory.hosts_option import parse_host
 from overweave.networks.declared.plan import strip_listed_networks
 from overweave.overlay.bench.untune import plan_untuning
+from overweave.overlay.engines.python import list_vacated_hosts
 from overweave.overlay.engines.restarts import describe_deleted
 from overweave.overlay.planning.network_in_use import describe_stranded
 from overweave.overlay.session import Session
@@ -90,14 +91,18 @@ def destroy_overlay(c: FleetContext, options: Options = DESTROY_OPTIONS, dead: s
 
 
 def _plan_teardown(session: Session, facts: FleetFacts, dead: Sequence[Host]) -> Plan:
-    """Plan the teardown. The projects' addresses go first, while the hosts still have Python."""
+    """Plan the teardown. The projects' addresses and the marks of drained hosts go first, while the hosts
+    still have Python."""
     plan = destroy.make_teardown_without(session, facts, dead)
-    if not (facts.placements or facts.books):
+    if not (facts.placements or facts.books or any(host.projects.drain for host in facts.hosts.values())):
         return plan
     # Imported late: a fleet without projects does not wait for it.
     from overweave.projects.hosts.addresses import plan_forgetting
+    from overweave.projects.hosts.departure import plan_unmarking
 
-    return Plan(plan_forgetting(facts, facts.fleet.names, "its networks go").stages + plan.stages)
+    addresses = plan_forgetting(facts, facts.fleet.names, "its networks go")
+    marks = plan_unmarking(facts, list_vacated_hosts(facts, facts.fleet.names, plan), "its fleet ends")
+    return Plan(addresses.stages + marks.stages + plan.stages)
 
 
 def _resolve_dead_host(c: FleetContext, options: Options, name: str, progress: Progress) -> Host:

@@ -28,16 +28,14 @@ from overweave.cli.execution.running_projects import (
     read_variable_options,
     warn_of_silent_hosts,
 )
-from overweave.cli.report import data as report_data
 from overweave.cli.report.projects import format_log_lines, list_rows, render_rows
 from overweave.cli.report.serialise import build_json_report
-from overweave.core.errors import OverweaveError, Refused, UsageError
+from overweave.core.errors import OverweaveError, UsageError
 from overweave.core.grouping import group_by_key
 from overweave.core.protocols import Activity
 from overweave.core.wording import format_count, format_size
 from overweave.projects.daily.console import run_in_container, stream_logs
 from overweave.projects.daily.one_offs import survey_one_offs
-from overweave.remote.steps import make_plan
 
 
 @cluster_task(
@@ -307,6 +305,8 @@ def _forget_disk(c: FleetContext, options: Options, address: str) -> None:
     | {
         "volumes": "also remove the project's volumes and the copied files; folders with data stay",
         "networks": "also remove the project's networks",
+        "files": "also remove the copied files, secrets, releases, records and old copies; the data stays",
+        "data-to": "with --files: move the data in /srv/overweave into this folder of its host",
     },
 )
 def down(
@@ -317,58 +317,21 @@ def down(
     env_file: list[str] | None = None,
     volumes: bool = False,
     networks: bool = False,
+    files: bool = False,
+    data_to: str = "",
 ) -> None:
     """
     Remove a project's containers from all hosts.
 
     Keeps its volumes, also anonymous ones, its networks and its placement, so that `overweave up` starts it
-    again as it was.
+    again as it was. With --files, only its data stays, for plain Compose.
 
     Example: overweave down
     """
     # Imported late: the other tasks change nothing.
-    from overweave.networks.declared.run import apply_networks
-    from overweave.networks.declared.selection import NetworkSelection
-    from overweave.overlay.changes import apply_plan
-    from overweave.overlay.gather import gather_facts
-    from overweave.projects.daily.down import list_absent_hosts, plan_down
+    from overweave.cli.execution.taking_down import Removal, take_down
 
+    removal = Removal(volumes, networks, files, data_to)
+    removal.validate()
     with start_run(c, options, skip_unreachable=True) as run:
-        session, projects = (
-            run.session,
-            find_projects(run, Selection(compose, project, env_file), guesses=False),
-        )
-        if session.not_asked and (volumes or networks):
-            raise Refused("--volumes and --networks need all hosts", hint="leave them out for now")
-        names = tuple(Selection(compose, project, env_file).list_names(session.fleet))
-        one_offs = survey_one_offs(session, projects)
-        plan = make_plan(
-            *(
-                stage
-                for name, states in projects.items()
-                for stage in plan_down(
-                    name, states, volumes=volumes, one_offs=one_offs, has_all_hosts=not session.not_asked
-                )
-            )
-        )
-        for name, states in projects.items():
-            if not session.not_asked and (absent := list_absent_hosts(states)):
-                run.progress("", f"warning: {name} also runs on {', '.join(absent)}, and stays there")
-        removed = " and ".join(["containers", *["volumes"] * volumes, *["networks"] * networks])
-        question = f"The {removed} of {', '.join(names)} are removed."
-        if not run.confirm_plan(plan or networks, question, run.render_plan(plan), report_data.plan(plan)):
-            return
-        run.gather(gather_facts)
-        apply_plan(session, plan)
-        if networks:
-            selection = NetworkSelection(listed=False, removed=names)
-            plan = make_plan(
-                *plan.stages,
-                *apply_networks(
-                    session, replaces=False, before=lambda _: None, selection=selection
-                ).first.plan.stages,
-            )
-        run.show(
-            Text(f"removed the {removed} of {', '.join(names)}"),
-            build_json_report("down", **report_data.applied_plan_to_json(plan, None, run.progress.seconds)),
-        )
+        take_down(run, Selection(compose, project, env_file), removal)

@@ -34,18 +34,24 @@ def list_absent_hosts(states: States) -> list[str]:
     return sorted(placed - states.keys())
 
 
+def require_all_hosts(name: str, states: States, option: str) -> None:
+    """Raise `Refused` if a host of a project's services is not among those of this run."""
+    if absent := list_absent_hosts(states):
+        raise Refused(
+            f"{name} is also on {', '.join(absent)}, and {option} needs all its hosts",
+            hint="name all hosts. If one is gone for good, first place its services elsewhere with "
+            "`overweave up`",
+        )
+
+
 def plan_down(
     name: str, states: States, *, volumes: bool, one_offs: OneOffs | None = None, has_all_hosts: bool = True
 ) -> Iterator[Stage]:
     """Yield the stages that remove a project's containers, in the reverse order of their start."""
     project, placement, why = RemoteProject(name), find_placement(states), f"{name} goes down"
     recorded = {host: state.record for host, state in states.items() if state.record["host"]}
-    if volumes and (absent := list_absent_hosts(states)):
-        raise Refused(
-            f"{name} is also on {', '.join(absent)}, and --volumes needs all its hosts",
-            hint="name all hosts. If one is gone for good, first place its services elsewhere with "
-            "`overweave up`",
-        )
+    if volumes:
+        require_all_hosts(name, states, "--volumes")
     if not all(record["placement"]["is_down"] for record in recorded.values()) or (
         volumes and placement["data"]
     ):

@@ -34,6 +34,7 @@ STATE_NAMES = {
     State.FOREIGN: UNUSED,
 }
 LAST_TRACE = "it is a part of data that was given up since, and may be the best that is left of that"
+MOVE_UNFINISHED = "a move is unfinished"
 ONLY_COPY = "the data in use was not copied from it"
 
 
@@ -137,7 +138,7 @@ def _find_doubt(place: DataPlace, states: Sequence[State]) -> str:
         return "the valid copy is missing"
     if State.AWAY in states:
         return "the host of the valid copy was not asked"
-    return "a move is unfinished" if place["next"] else ""
+    return MOVE_UNFINISHED if place["next"] else ""
 
 
 def _list_paths(

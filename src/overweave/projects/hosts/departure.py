@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 
 from overweave.agent.project.services import remove_secrets
 from overweave.core.frozen import frozen
@@ -14,6 +15,7 @@ from overweave.remote.steps import Plan, Stage, make_plan
 from overweave.remote.steps.context import StepContext
 
 from .addresses import plan_forgetting
+from .drain import MarkHost
 
 
 @frozen
@@ -23,6 +25,14 @@ class RemoveSecrets(ProjectStep):
 
     def run(self, context: StepContext) -> None:
         self._call(context, remove_secrets)
+
+
+def plan_unmarking(facts: FleetFacts, hosts: Iterable[str], why: str) -> Plan:
+    """Plan to remove the marks of those hosts that are drained. A later fleet would go by them."""
+    marked = (
+        name for name in hosts if facts.hosts[name].projects.drain and not facts.hosts[name].python.missing
+    )
+    return make_plan(Stage("mark", tuple(MarkHost(name, why, RemoteProject(""), None) for name in marked)))
 
 
 def plan_departure(facts: FleetFacts, host: str) -> Plan:
@@ -54,5 +64,6 @@ def plan_departure(facts: FleetFacts, host: str) -> Plan:
     return make_plan(
         Stage("placement", tuple(records)),
         *plan_forgetting(facts, [host], f"{host} leaves").stages,
+        *plan_unmarking(facts, [host], f"{host} leaves").stages,
         Stage("projects", tuple(removals)),
     )

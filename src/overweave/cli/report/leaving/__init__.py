@@ -1,0 +1,1 @@
+"""What `down --files` prints."""
