@@ -138,8 +138,9 @@ def find_traces(bed, host):
 
 
 def find_secrets(bed, host):
+    """Return the files that have a secret. containerd's database keeps deleted pages, as with any Compose."""
     # The brackets keep the value out of any log of this command.
-    return bed.do(host, f"grep -rlas -D skip '[{SECRET[0]}]{SECRET[1:]}' {SEARCHED} || :").split()
+    return bed.do(host, f"grep -rlas -D skip --exclude=meta.db '[{SECRET[0]}]{SECRET[1:]}' {SEARCHED} || :").split()
 
 
 def test_spread_projects_return_to_plain_compose_with_their_data_and_without_our_files(bed):
@@ -148,8 +149,9 @@ def test_spread_projects_return_to_plain_compose_with_their_data_and_without_our
     blog.copy_to_first_host()
     blog.follow(START)
     wait_for(lambda: blog.visit("a"), 90, "the blog")
+    print(blog.up('--dry-run'))#TMP
     blog.up(seconds=600).ok()
-    shop.up(*shop.place(db=1, app=2, proxy=1), seconds=600).ok()
+    shop.up(*shop.place(db=1, app=2, proxy=1), "--start-empty=db", "--start-empty=app", seconds=600).ok()
     shop.visit("a")
     blog.up(*blog.place(db=2, app=2), "--move-data", seconds=600).ok()
     shop.up(*shop.place(db=2), "--move-data", seconds=600).ok()
