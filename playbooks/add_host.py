@@ -32,15 +32,18 @@ def add_host(
 
     Example: overweave runbook.add-host web4
     """
+
+    def examine_all() -> None:
+        runbook.include_hosts(c, host)
+        runbook.doctor(c, inventory=inventory)
+
     runbook.follow(
         [
             runbook.Step("prove", "prove the other hosts", lambda: runbook.prove(c, inventory, without=host)),
             runbook.Step(
                 "add", f"add {host}", lambda: runbook.add_host(c, host, inventory=inventory, yes=yes)
             ),
-            runbook.Step(
-                "doctor", "check what a proof does not show", lambda: runbook.doctor(c, inventory=inventory)
-            ),
+            runbook.Step("doctor", "check what a proof does not show", examine_all),
         ],
         from_step,
         dry_run=dry_run,

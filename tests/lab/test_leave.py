@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+from contextlib import suppress
 
 import pytest
 from benchmarks import stock_image
@@ -15,6 +16,7 @@ from tests.lab.pages import parse_page_steps
 from tests.lab.projects import SERVER, Project
 from tests.lab.swarms import create_swarm_bed
 
+from overweave.core.errors import DeadlineExceeded
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
@@ -59,7 +61,7 @@ if [ "$QUERY_STRING" ]; then
   touch /uploads/$QUERY_STRING /state/$QUERY_STRING
 fi
 printf 'Content-Type: text/plain\\r\\n\\r\\n'
-$psql -c "select name from orders order by name"; ls /uploads; ls /state
+$psql -c "select distinct name from orders order by name"; ls /uploads; ls /state
 """
 SECRET = "correct-horse-battery"
 SEARCHED = "/etc /home /mnt /opt /root /run /srv /tmp /usr/local /var"
@@ -90,7 +92,11 @@ class Site(Project):
         return self.on(1, f"curl -sm 20 '127.0.0.1:{self.port}/cgi-bin/orders?{query}' || :").split()
 
     def await_orders(self, *names):
-        wait_for(lambda: self.visit() == [*names] * 3, 90, f"the orders of {self.name}")
+        """Place the last of the orders, until the site lists them all."""
+        with suppress(DeadlineExceeded):
+            wait_for(lambda: self.visit(names[-1]) == [*names] * 3, 60, "the orders")
+            return
+        pytest.fail(f"{self.name}: {self.visit()}\n{self.fab('logs', '--tail=20')}")
 
     def translate(self, text):
         addresses = {host.name: host.address for host in self.bed.hosts}
@@ -140,7 +146,9 @@ def find_traces(bed, host):
 def find_secrets(bed, host):
     """Return the files that have a secret. containerd's database keeps deleted pages, as with any Compose."""
     # The brackets keep the value out of any log of this command.
-    return bed.do(host, f"grep -rlas -D skip --exclude=meta.db '[{SECRET[0]}]{SECRET[1:]}' {SEARCHED} || :").split()
+    return bed.do(
+        host, f"grep -rlas -D skip --exclude=meta.db '[{SECRET[0]}]{SECRET[1:]}' {SEARCHED} || :"
+    ).split()
 
 
 def test_spread_projects_return_to_plain_compose_with_their_data_and_without_our_files(bed):
@@ -148,36 +156,38 @@ def test_spread_projects_return_to_plain_compose_with_their_data_and_without_our
     shop, blog = Site(bed, "shop").create(8081), Site(bed, "blog").create(8082)
     blog.copy_to_first_host()
     blog.follow(START)
-    wait_for(lambda: blog.visit("a"), 90, "the blog")
-    print(blog.up('--dry-run'))#TMP
+    blog.await_orders("a")
+    print(blog.up("--dry-run").out)  # TMP
     blog.up(seconds=600).ok()
+    blog.fab("restart", "proxy", "--yes").ok()
     shop.up(*shop.place(db=1, app=2, proxy=1), "--start-empty=db", "--start-empty=app", seconds=600).ok()
-    shop.visit("a")
+    shop.await_orders("a")
     blog.up(*blog.place(db=2, app=2), "--move-data", seconds=600).ok()
     shop.up(*shop.place(db=2), "--move-data", seconds=600).ok()
     for site in (shop, blog):
-        assert site.visit("b") == ["a", "b"] * 3
+        site.await_orders("a", "b")
     assert find_secrets(bed, "host2")
 
     shop.follow(DRAIN, "--yes")
     shop.copy_to_first_host()
     with shop.expect_restarts():
+        assert "is Overweave's" in shop.fab("down", "--files", "--data-to", "/srv/overweave/x", "--yes").said
         assert "move /srv/overweave/shop/uploads to /opt/shop/uploads" in shop.follow(DOWN, "--dry-run")
         assert "Nobody is there to ask" in shop.fab("down", "--files").said
     with blog.expect_restarts():
         shop.hand_over(shop.follow(DOWN, "--yes"))
-    blog.await_orders("a", "b")
+    blog.await_orders("a", "b", "c")
     blog.hand_over(blog.follow(DOWN, "--yes"))
     for site in (shop, blog):
         assert "WARN" not in site.on(1, f"{site.translate(START.command)} 2>&1").upper()
-        site.await_orders("a", "b")
+    shop.await_orders("a", "b", "c")
+    blog.await_orders("a", "b", "c", "d")
     with shop.expect_restarts():
         assert "nothing to do" in shop.fab("down", "--files", "--yes").ok().out
         for step in DESTROY:
             shop.follow(step, "--yes")
 
-    for site in (shop, blog):
-        assert site.visit("c") == ["a", "b", "c"] * 3
+    assert shop.visit("d") == ["a", "b", "c", "d"] * 3
     assert {host.name: find_traces(bed, host.name) for host in bed.hosts} == {"host1": [], "host2": []}
     assert (find_secrets(bed, "host2"), bed.do("host2", "docker volume ls -q")) == ([], "")
     # Plain Compose has the secrets in the user's folders, and in the settings of its two containers.

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from .commands.engines import one_by_one, outcome, restart_engines, show, upgrade_engines
     from .commands.fail_over import catch_up, require_lost_service, restore_elsewhere
     from .commands.flows import flows
-    from .commands.hosts import add_host, remove_host, replace_host
+    from .commands.hosts import add_host, include_hosts, remove_host, replace_host
     from .commands.migrate import leave_store, migrate
     from .commands.networks import apply_networks, networks
     from .commands.overlay import change_network, deploy_overlay, preflight, validate_overlay
@@ -75,6 +75,7 @@ if TYPE_CHECKING:
 FROM_STEP = {"from-step": HELP["from-step"]}
 _HELPERS = {
     "engines": ("one_by_one", "outcome", "restart_engines", "show", "upgrade_engines"),
+    "hosts": ("include_hosts",),
     "migrate": ("leave_store",),
     "overlay": ("change_network",),
     "fail_over": ("catch_up", "require_lost_service", "restore_elsewhere"),

@@ -46,6 +46,12 @@ def test_service_starts_first_unless_something_speaks_against_two_copies(tmp_pat
     assert (strategy.starts_first, strategy.why) == (not why, why)
 
 
+def test_nobody_is_advised_to_start_a_service_with_data_first(tmp_path):
+    files = {MAIN: "services: {web: {image: x, volumes: ['data:/d']}}\nvolumes: {data: }"}
+    states = {"a": replace(make_host("web"), listening=["web"])}
+    assert choose_strategy(read_files(tmp_path, files), states, "web").remedy == ""
+
+
 def plan_replicas_on_ports(folder, ports):
     files = {MAIN: f"services: {{web: {{image: x, scale: 3, ports: ['{ports}:80']}}}}"}
     return plan_for_states(read_files(folder, files), {"a": replace(make_host("web"), machine="x86_64")})

@@ -15,7 +15,7 @@ from overweave.cli.execution.inventory_file import find_inventory_file
 from overweave.cli.execution.options import CHANGING_NETWORK, GONE, Options
 from overweave.cli.execution.runner import TaskRun, find_fleet_host, start_run
 from overweave.cli.execution.session import Progress, refuse_if_alive
-from overweave.cli.report import data, plan_text, text
+from overweave.cli.report import cuts, data, plan_text, text
 from overweave.core.errors import UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.printable import to_safe_line
@@ -38,6 +38,16 @@ NEW_HOST_OPTIONS = CHANGING_NETWORK.plus("install_docker", "open_firewall")
 ADD_HOST_OPTIONS = NEW_HOST_OPTIONS.plus("skip_unreachable", "replace_network")
 
 
+def include_hosts(c: FleetContext, hosts: str) -> None:
+    """Add hosts, separated by commas, to a -H that names only the others. That holds for the rest of a
+    runbook, and for the commands that it prints."""
+    if c.host_names:
+        named = fleet.parse_host_names(c.host_names)
+        new = {name: word for word in split_comma_list(hosts) if (name := parse_host(word).name) not in named}
+        c.host_names = [*c.host_names, *new.values()]
+        printed_commands.replace_hosts(c.host_names)
+
+
 @cluster_task(
     section=Section.CHANGE,
     featured=2,
@@ -54,12 +64,10 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
 
     Example: overweave add-host web4
     """
-    typed = {parse_host(word).name: word for word in split_comma_list(host)}
-    # The fleet has the new hosts, even if -H names only the others.
-    named = fleet.parse_host_names(c.host_names)
-    chosen = c.host_names and [*c.host_names, *(word for name, word in typed.items() if name not in named)]
+    typed = [parse_host(word).name for word in split_comma_list(host)]
+    include_hosts(c, host)
     wanted = fleet.load_fleet(
-        chosen,
+        c.host_names,
         options.inventory,
         may_be_lab=not c.own_ssh_config,
         network=options.network,
@@ -74,7 +82,6 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
             f"add-host {host}: the inventory has no host {', '.join(missing)}",
             hint="write it under `hosts:` of the inventory first, or name all hosts with -H",
         )
-    printed_commands.replace_hosts(chosen)
     with start_run(c, options, among=wanted) as run:
         if run.skipped and (silent := [name for name in names if name in run.skipped.errors]):
             raise run.skipped.errors[silent[0]]
@@ -88,7 +95,7 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
         def confirm_plan(plan: Plan) -> None:
             """Show the plan, and ask for confirmation if it interrupts containers."""
             if plan:
-                run.ask(run.render_plan(plan), plan_text.describe_interruptions(plan))
+                run.ask(run.render_plan(plan), _format_addition_prompt(plan))
 
         result = membership.add_hosts(run.session, names, confirm_plan, replace_network=replaces)
         listed = ", ".join(names)
@@ -270,6 +277,11 @@ def _check_address(address: str, *, dead: bool) -> None:
         )
     if address and not dead:
         raise UsageError("--address is for a dead host", hint="add --dead if the host is gone for good")
+
+
+def _format_addition_prompt(plan: Plan) -> str:
+    """Return what to confirm before hosts are added. As in a deployment, an idle engine restarts unasked."""
+    return f"{plan_text.format_restart_prompt(plan)} {cuts.format_cut_warning(plan)}".strip()
 
 
 def _format_removal_prompt(name: str, plan: Plan, *, dead: bool) -> str:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import sys
 import textwrap
+from pathlib import Path
 
 from overweave.core.errors import FleetError, OverweaveError
 from overweave.core.grouping import group_by_key
@@ -46,14 +48,24 @@ def format_for_stderr(message: str) -> str:
     return "\n".join(wrap_line(line, shutil.get_terminal_size().columns) for line in safe.split("\n"))
 
 
+def shorten_path(path: Path) -> str:
+    """Return a local path for stderr. A terminal gets ``~`` for the home folder, so that it fits."""
+    home = Path(os.path.expanduser("~"))
+    is_short = sys.stderr.isatty() and home.parent != home and path.is_relative_to(home)
+    return f"~/{path.relative_to(home)}" if is_short else str(path)
+
+
 def wrap_line(line: str, width: int) -> str:
-    """Wrap a line at ``width`` columns, without splitting a shell command or a two-word line such as
-    ``log: PATH``."""
-    if len(line) <= width or len(line.split()) <= 2 or BARE_COMMAND.search(QUOTED.sub("", line)):
+    """Wrap a line at ``width`` columns, without splitting a shell command or a path."""
+    words = line.split()
+    # A break would not help a line such as ``log: PATH`` if the path alone is too long.
+    is_hopeless = len(words) <= 2 and any(len(word) > width for word in words)
+    if len(line) <= width or is_hopeless or BARE_COMMAND.search(QUOTED.sub("", line)):
         return line
     joined = QUOTED.sub(lambda command: command[0].replace(" ", "\0"), line)
     indent = " " * (len(line) - len(line.lstrip()) + 3)
     pieces = textwrap.wrap(
         joined, width, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
     )
-    return "\n".join(pieces).replace("\0", " ")
+    fitted = (piece.lstrip() if len(piece.lstrip()) <= width < len(piece) else piece for piece in pieces)
+    return "\n".join(fitted).replace("\0", " ")

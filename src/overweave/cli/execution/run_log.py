@@ -23,6 +23,8 @@ from overweave.core.files import get_state_folder
 from overweave.core.printable import escape_unprintable
 from overweave.core.protocols import STEP_DONE, CallRecord, Progress
 
+from .messages import shorten_path
+
 OUTPUT_LIMIT = 64 << 10
 """The maximum number of characters logged of a command, and of its output."""
 MAX_REPEATED_LINES = 10
@@ -248,6 +250,6 @@ def open_run_log(task: str, warn: Progress, *, may_change: bool = False) -> Iter
         failed = code not in (0, UsageError.exit_code)
         log.end(failed=failed)
         if log.path and failed:
-            e.add_note(f"log: {log.path}")
+            e.add_note(f"log: {shorten_path(log.path)}")
         raise
     log.end(failed=False)

@@ -10,8 +10,11 @@ from typing import NamedTuple
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from overweave.agent.model.records import ANCHOR_PREFIX
+from overweave.backends.swarm.steps.swarm_network import EndReservation, ReserveAddresses
 from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.core.grouping import group_by_key
+from overweave.core.model import OWN_IMAGE
 from overweave.projects.addresses.steps import TranslateAddresses
 from overweave.projects.data.copying import CatchUp
 from overweave.projects.data.steps import CheckRoom, RememberData
@@ -20,13 +23,16 @@ from overweave.projects.steps.base import ProjectStep
 from overweave.projects.steps.files import CopyFiles, VerifyProject
 from overweave.projects.steps.records import RecordPlacement
 from overweave.projects.steps.services import AwaitServices, RevisitServices, ServiceStep, StartServices
-from overweave.remote.steps import Plan, Step
+from overweave.remote.steps import InstallUnit, Plan, ProvideImage, RecordBefore, RunContainer, Step
 
 from .plan_text import describe_size, mask_host, render_applied_plan, render_plan, render_plan_effects
 from .terminal import HangingLine, is_brief, limit_width
 from .truncation import format_host_ranges
 
 ROUTINE_STEPS = (
+    RecordBefore,
+    ReserveAddresses,
+    EndReservation,
     VerifyProject,
     CheckRoom,
     CatchUp,
@@ -99,9 +105,14 @@ def _name_hosts(row: _Row, hosts: Sequence[str]) -> str:
 def _list_rows(plan: Plan) -> Iterator[_Row]:
     has_several = len({step.project.name for step in plan.steps if isinstance(step, ServiceStep)}) > 1
     copied: set[tuple[str, str, str]] = set()
+    own_parts = [step for step in plan.steps if _name_own_part(step)]
     for stage in plan.stages:
         steps = []
         for step in stage.steps:
+            if _name_own_part(step):
+                if step is own_parts[0]:
+                    yield _make_own_parts_row(own_parts)
+                continue
             if isinstance(step, CopyFiles):
                 # Each wave of services brings up to date what it mounts.
                 if (copy := (step.host, step.project.name, step.what)) in copied:
@@ -111,6 +122,22 @@ def _list_rows(plan: Plan) -> Iterator[_Row]:
                 steps.append(step)
         alike = group_by_key(((type(step), _compare(step), _explain(step)), step) for step in steps)
         yield from _join_rows([_make_row(own, names_project=has_several) for own in alike.values()])
+
+
+def _name_own_part(step: Step) -> str:
+    """Return what a step adds that only Overweave uses; "" for any other step. These share one row."""
+    if _is_disturbing(step):
+        return ""
+    if type(step) is InstallUnit and not step.previous:
+        return step.unit
+    is_anchor = isinstance(step, RunContainer) and step.name.startswith(ANCHOR_PREFIX)
+    is_its_image = isinstance(step, ProvideImage) and step.image == OWN_IMAGE
+    return "the networks' anchors" if is_anchor or is_its_image else ""
+
+
+def _make_own_parts_row(steps: Sequence[Step]) -> _Row:
+    text = f"set up {', '.join(dict.fromkeys(map(_name_own_part, steps)))}"
+    return _Row(InstallUnit, frozenset(step.host for step in steps), ((text,),), "", is_disturbing=False)
 
 
 def _is_disturbing(step: Step) -> bool:

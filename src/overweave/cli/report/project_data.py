@@ -5,13 +5,14 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Sequence
 
-from rich.console import Group, RenderableType
+from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
 from rich.text import Text
 
 from overweave.agent.model.data_keys import (
     PATH,
     parse_key,
 )
+from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_size, format_time
 from overweave.projects.data.listing import (
@@ -44,13 +45,27 @@ def _name_data(row: DataRow) -> str:
 def render_data(rows: Sequence[DataRow]) -> RenderableType:
     if not rows:
         return Text("no data: no project that `up` has started has a volume or a writable path")
-    has_several = len({row.project for row in rows}) > 1
-    table = create_plain_table("service", "host", "data", "size", "state", overflow="fold")
-    for row in rows:
-        services = f"{row.project}/" * has_several + (", ".join(row.services) or "-")
-        cells = (services, row.host, _name_data(row), format_size(row.size), row.state)
-        table.add_row(*(Text(to_safe_line(cell)) for cell in cells), style=STYLES.get(row.state, "dim"))
-    return Group(table, *_render_remarks(rows), *render_kept(rows))
+    return Group(_DataTable(rows), *_render_remarks(rows), *render_kept(rows))
+
+
+@frozen
+class _DataTable:
+    """The copies as a table, or on two lines each if the table would break a path."""
+
+    rows: Sequence[DataRow]
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        has_several = len({row.project for row in self.rows}) > 1
+        table, lines = create_plain_table("service", "host", "data", "size", "state"), list[Text]()
+        for row in self.rows:
+            services = f"{row.project}/" * has_several + (", ".join(row.services) or "-")
+            name, size, style = _name_data(row), format_size(row.size), STYLES.get(row.state, "dim")
+            cells = (services, row.host, name, size, row.state)
+            table.add_row(*(Text(to_safe_line(cell)) for cell in cells), style=style)
+            lines.append(Text(to_safe_line(f"{services} on {row.host}: {size}, {row.state}"), style))
+            lines.append(Text(f"  {to_safe_line(name)}", style))
+        needed = console.measure(table, options=options.update_width(MAX_HINT_LENGTH)).maximum
+        yield table if needed <= options.max_width else Group(*lines)
 
 
 def _render_remarks(rows: Sequence[DataRow]) -> Iterator[Text]:

@@ -19,7 +19,7 @@ from rich.table import Table
 from rich.text import Text
 
 from overweave.cli.execution.options import VERBOSITY, Verbosity
-from overweave.cli.execution.printed_commands import COMMAND, QUOTED, complete_commands, list_insertions
+from overweave.cli.execution.printed_commands import QUOTED, complete_commands, list_insertions
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_text
 from overweave.core.protocols import Progress
@@ -52,7 +52,7 @@ class SafeConsole(Console):
     def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
         """Render as Rich does, but complete the commands, and sanitise the text."""
         if isinstance(renderable, Text):
-            renderable = _complete_commands(renderable)
+            renderable = _keep_words_whole(_complete_commands(renderable), options or self.options)
         elif isinstance(renderable, str):
             renderable = complete_commands(renderable)
         for segment in super().render(renderable, options):
@@ -108,7 +108,10 @@ class HangingLine:
     indent: int
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        if COMMAND.search(self.line.plain):
+        if self.line.no_wrap:
+            yield self.line
+            return
+        if _has_unbreakable_part(self.line, options.max_width - self.indent):
             yield from _wrap_around_commands(_complete_commands(self.line), options.max_width, self.indent)
             return
         first, *rest = self.line.wrap(console, options.max_width)
@@ -135,8 +138,27 @@ def _complete_commands(line: Text) -> Text:
     return line
 
 
+def _has_unbreakable_part(line: Text, width: int) -> bool:
+    """Return whether a line has a command, or a word that Rich would break at this width, such as a path."""
+    return bool(QUOTED.search(line.plain)) or any(len(word) > width for word in line.plain.split())
+
+
+def _keep_words_whole(text: Text, options: ConsoleOptions) -> RenderableType:
+    """Return a text such that no word or command of it is broken, unless a table or the text says how."""
+    if text.overflow or options.overflow or text.no_wrap or options.no_wrap or text.end != "\n":
+        return text
+    lines = text.split(allow_blank=True)
+    if not any(
+        len(line) > options.max_width and _has_unbreakable_part(line, options.max_width) for line in lines
+    ):
+        return text
+    return Group(
+        *(piece for line in lines for piece in [*_wrap_around_commands(line, options.max_width, 0)] or [line])
+    )
+
+
 def _wrap_around_commands(line: Text, width: int, indent: int) -> Iterator[Text]:
-    """Wrap a line, and leave a command that is too long to the terminal, so that it can be copied."""
+    """Wrap a line, and leave a command or a long path to the terminal, so that it can be copied."""
     joined = QUOTED.sub(lambda command: command[0].replace(" ", "\0"), re.sub(r"\s", " ", line.plain))
     margin, start = " " * indent, 0
     pieces = textwrap.wrap(
@@ -144,8 +166,9 @@ def _wrap_around_commands(line: Text, width: int, indent: int) -> Iterator[Text]
     )
     for number, piece in enumerate(pieces):
         words = piece.removeprefix(margin) if number else piece
+        is_indented = number and not len(words) <= width < len(piece)
         start = joined.index(words, start)
-        shown = Text(margin if number else "", overflow="ignore", no_wrap=True)
+        shown = Text(margin if is_indented else "", overflow="ignore", no_wrap=True)
         yield shown.append_text(line[start : (start := start + len(words))])
 
 

@@ -29,10 +29,10 @@ VALUES = {
 }
 ORDER_LINE = f"`deploy: {{update_config: {{order: {START_FIRST}}}}}`"
 REMEDIES = {
-    "it has data": f"{ORDER_LINE}, if two containers may use the data at once; never for a database",
     "it publishes a range of ports": f"{ORDER_LINE}, if its clients can follow it to other ports",
     "it has no health check": f"a `healthcheck:`, or {ORDER_LINE}",
 }
+"""There is none for a service with data: nothing tells for sure that it is no database."""
 
 
 class Strategy(NamedTuple):

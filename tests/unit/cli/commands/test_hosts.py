@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import fabric
+import pytest
+
 from overweave.cli.commands import hosts
+from overweave.cli.execution.executor import FleetContext
 from overweave.core.model import Access, Host
 from overweave.remote.steps import LeaveNetwork, Plan, RestartEngine, Stage
 
@@ -22,6 +26,21 @@ def test_removal_prompt_names_stopped_and_disconnected_containers():
     assert hosts._format_removal_prompt("web4", Plan(), dead=True) == (
         "Continue only if the old machine web4 does not come back."
     )
+
+
+def test_new_host_is_asked_about_only_if_containers_restart_with_its_engine():
+    idle = Plan((Stage("b", (RestartEngine("web4", "why", ()),)),))
+    assert hosts._format_addition_prompt(idle) == ""
+    assert "app, db on web4" in hosts._format_addition_prompt(REMOVAL_PLAN)
+
+
+@pytest.mark.parametrize(
+    ("named", "expected"), [([], []), (["web1"], ["web1", "ops@web4"]), (["web4", "web1"], ["web4", "web1"])]
+)
+def test_later_steps_of_a_runbook_have_the_new_host(named, expected):
+    context = FleetContext(fabric.Config(), host_names=named)
+    hosts.include_hosts(context, "ops@web4")
+    assert context.host_names == expected
 
 
 def test_removal_hint_names_inventory_lines_without_editing_file(tmp_path):

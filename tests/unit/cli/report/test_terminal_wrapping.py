@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
+import os
+from pathlib import Path
 
 import pytest
 from rich.text import Text
 
+from overweave.cli.execution.messages import shorten_path, wrap_line
 from overweave.cli.report.findings_text import render_findings
-from overweave.cli.report.terminal import SafeConsole, apply_hanging_indent
+from overweave.cli.report.project_data import render_data
+from overweave.cli.report.terminal import SafeConsole, apply_hanging_indent, limit_width
 from overweave.core.findings import error
+from overweave.projects.data.listing import DataRow
+
+LONG_PATH = "/srv" + "/some-folder" * 11
 
 
 def render_text(renderable, width):
@@ -24,7 +32,9 @@ def render_text(renderable, width):
         ("fits in it", "fits in it\n"),
         ("one two three four five", "one two three\n      four\n      five\n"),
         ("  one two three", "  one two\n        three\n"),
-        ("x" * 22, f"{'x' * 14}\n      {'x' * 8}\n"),
+        ("x" * 22, f"{'x' * 22}\n"),
+        ("kept in /var/a-b/c.tar now", "kept in\n/var/a-b/c.tar\n      now\n"),
+        ("run `docker tag a b` there", "run\n      `docker tag a b`\n      there\n"),
         ("two\nlines, the second a long one", "two\nlines, the \nsecond a long \none\n"),
         ("", "\n"),
     ],
@@ -32,6 +42,27 @@ def render_text(renderable, width):
 def test_long_line_wraps_with_hanging_indent(line, lines):
     assert render_text(apply_hanging_indent([Text(line)]), 14) == lines
     assert render_text(apply_hanging_indent([Text(line)]), 100) == f"{line}\n"
+
+
+def test_path_is_whole_in_a_text_of_several_lines_and_within_a_limit():
+    assert render_text(Text(f"saved\n\nas {LONG_PATH}"), 100) == f"saved\n\nas\n{LONG_PATH}\n"
+    assert LONG_PATH in render_text(limit_width(Text(f"saved as {LONG_PATH}")), 10_000)
+
+
+def test_table_of_data_gives_way_to_a_long_path():
+    row = DataRow("shop", ["web"], "path:up", "web1", LONG_PATH, 0, "in use", "", False, "")
+    assert f"\n{LONG_PATH}\n" in render_text(render_data([row]), 100)
+    assert render_text(render_data([row]), 200).split()[:5] == ["service", "host", "data", "size", "state"]
+
+
+def test_terminal_gets_the_log_from_the_home_folder_and_on_a_line_that_fits(monkeypatch):
+    monkeypatch.setenv("HOME", "/home/ops")
+    log = Path("/home/ops/.local/state/run.log")
+    assert shorten_path(log) == str(log)
+    leader, follower = os.openpty()
+    with open(leader), open(follower, "w") as terminal, contextlib.redirect_stderr(terminal):
+        assert shorten_path(log) == "~/.local/state/run.log"
+    assert wrap_line("log: ~/.local/state/run.log", 23) == "log:\n~/.local/state/run.log"
 
 
 def test_wrapped_lines_keep_colour():

@@ -69,7 +69,7 @@ def plan_store_restore(live: Live, backup: Backup) -> Plan:
     No engine has to restart: each registers again at its next heartbeat (measured, even after the store had
     been lost and created again).
     """
-    why = f"it is restored from the backup {backup.about.summary}"
+    why = "you have asked for it"
     gossip = {name: live.vteps[name] for name in live.participating if name in live.vteps}
     engines = {name: f"{address}:{ENGINE_PORT}" for name, address in gossip.items()}
     store_host_name, summary = live.fleet.store_host.name, backup.about.summary

@@ -91,6 +91,7 @@ def test_restore_replaces_store_data_without_engine_restart():
     assert str(restore) == (
         "replace all data in the store with the backup of 2026-11-22 02:25:48.776Z with overweave"
     )
+    assert "backup" not in restore.why
     assert not any(step.restarts for step in restore_plan.steps)
     assert repr(SNAPSHOT) not in repr(restore_plan)
 

@@ -19,8 +19,9 @@ b     ok           RED              ok         ok
 6 of 8 paths to a service green on blue in 0.0 s
   RED a  virtual address: no answer
   RED b  virtual address: no answer
-cause: the kernel of b has no IPVS, which virtual addresses and the routing mesh need: run `modprobe
-ip_vs`, or install a kernel that has it; --endpoint-mode dnsrr and --publish mode=host work without it
+cause: the kernel of b has no IPVS, which virtual addresses and the routing mesh need: run
+`modprobe ip_vs`, or install a kernel that has it; --endpoint-mode dnsrr and --publish mode=host work
+without it
 """
 
 
