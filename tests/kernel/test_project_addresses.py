@@ -186,7 +186,8 @@ def test_container_starts_although_a_stranger_has_its_pin(project_hosts, tmp_pat
     site.type("up")
     assert (site.get_run("api").addresses != [pin], site.call([pin])) == (True, [pin])
     assert [finding.check for finding in tool.list_findings(tool.open_session(site.hosts))] == [
-        "addresses.taken"
+        "placement.unpinned",
+        "addresses.taken",
     ]
 
 

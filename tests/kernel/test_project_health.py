@@ -91,7 +91,7 @@ def test_missing_data_is_red(shop, fault):
 )
 def test_second_writer_is_red_unless_somebody_has_asked_for_it(shop, changes, mount, is_red):
     db, engine = shop.start().find(shop.c), shop.c.engine
-    config = db.config | {"container_name": "second", "labels": {}}
+    config = db.config | {"container_name": "" if "number" in changes else "second", "labels": {}}
     engine.containers.append(
         replace(db, id=engine.make_id(), config=config, mounts=[db.mounts[0] | mount], **changes)
     )

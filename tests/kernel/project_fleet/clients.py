@@ -187,6 +187,8 @@ class Clients:
     def _examine_successor(self, run, before):
         update = run.container.config.get("deploy", {}).get("update_config", {})
         pins = [r.addresses for r in before if (r.host, r.service) == (run.host, run.service) and r.is_pinned]
+        if any(endpoint.mac for endpoint in run.container.endpoints.values()):
+            return
         if not run.is_pinned:
             self._note(f"{run} is not pinned")
         elif pins and run.addresses not in pins and update.get("order") != "start-first":

@@ -48,7 +48,7 @@ def run_compose(engine, folder, words, environment):
 
 def _make_endpoint(service, settings):
     asked = {"IPv4Address": settings["ipv4_address"]} if "ipv4_address" in settings else {}
-    return Endpoint([service, *settings.get("aliases", ())], asked)
+    return Endpoint([service, *settings.get("aliases", ())], asked, mac=settings.get("mac_address", ""))
 
 
 class Compose:
@@ -142,8 +142,11 @@ class Compose:
         present = sorted(self._list_containers(name), key=lambda c: (self._must_recreate(c), c.number))
         self.engine.remove_containers([container.id for container in present[count:]], force=True)
         for old in filter(self._must_recreate, present[:count]):
-            self._create_container(name, old.number, old)
+            new = self._create_container(name, old.number, old)
+            new.replaces, new.is_renamed = old.id, False
+            self.engine.on_replace(old)
             self.engine.remove_containers([old.id], force=True)
+            new.is_renamed = True
         last = max((container.number for container in present), default=0)
         for number in range(last + 1, last + 1 + count - len(present)):
             self._create_container(name, number)

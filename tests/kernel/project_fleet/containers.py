@@ -70,9 +70,16 @@ class Container:
     log: str = ""
     endpoints: dict[str, Endpoint] = field(default_factory=dict)
     sandbox: Sandbox | None = None
+    replaces: str = ""
+    """The ID of its predecessor, with which its name begins until it ``is_renamed``."""
+    is_renamed: bool = True
 
     @property
     def name(self):
+        return self.final_name if self.is_renamed else f"{self.replaces[:12]}_{self.final_name}"
+
+    @property
+    def final_name(self):
         if self.is_one_off:
             return f"{self.project}-{self.service}-run-{self.id[:12]}"
         return self.config.get("container_name") or f"{self.project}-{self.service}-{self.number}"
@@ -131,6 +138,7 @@ class Container:
             "container-number": str(self.number),
             "config-hash": hash_config(self.config),
             "project.working_dir": self.folder,
+            **({"replace": self.replaces} if self.replaces else {}),
         }
         return self.config.get("labels", {}) | {LABEL + key: value for key, value in own.items()}
 
@@ -156,16 +164,21 @@ class Container:
         }
 
     def _describe_networks(self, **more):
-        return {"Networks": {n: {"NetworkID": n, **e.describe(), **more} for n, e in self.endpoints.items()}}
+        return {"Networks": {n: {**e.describe(), **more} for n, e in self.endpoints.items()}}
 
     def format_state_file(self, *, was_stopped):
         """Return the engine's config.v2.json, which says more than its API."""
         settings = self._describe_networks()
         for name, endpoint in settings["Networks"].items():
             endpoint["IPAMOperational"] = self.endpoints[name].is_operational
+            endpoint["DesiredMacAddress"] = self.endpoints[name].mac
         return json.dumps({"HasBeenManuallyStopped": was_stopped, "NetworkSettings": settings})
 
     def inspect(self):
+        bindings = {
+            f"{port['PrivatePort']}/{port['Type']}": [{"HostPort": str(port["PublicPort"])}]
+            for port in self.ports
+        }
         past = datetime.fromtimestamp(self.started, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         never, sandbox = "0001-01-01T00:00:00Z", self.sandbox
         state = {
@@ -186,10 +199,7 @@ class Container:
             "HostnamePath": f"{STATE_FOLDER}/{self.id}/hostname",
             "HostConfig": {
                 "NetworkMode": self.networks[0],
-                "PortBindings": {
-                    f"{port['PrivatePort']}/{port['Type']}": [{"HostPort": str(port["PublicPort"])}]
-                    for port in self.ports
-                },
+                "PortBindings": bindings,
             },
             "Config": {
                 "Image": self.config["image"],
@@ -200,7 +210,7 @@ class Container:
                 "Healthcheck": self._describe_check(),
             },
             "Mounts": self.mounts,
-            "NetworkSettings": self._describe_networks(),
+            "NetworkSettings": self._describe_networks() | {"Ports": bindings if self.is_running else {}},
         }
 
     def _describe_check(self):

@@ -50,6 +50,7 @@ class Engine:
     """``root`` leads into the host's file system. ``on_start`` is called with each container that starts,
     while it runs; `Container` says how one fails, or ends. ``on_command`` gets the words of each command
     before it is run, and may raise `DockerError`. ``on_inspect`` gets each container that is inspected.
+    ``on_replace`` gets one that Compose is about to stop for its successor, and may raise `DockerError`.
 
     `VOLUMES` has the images that declare one. Any image can be pulled, unless the
     engine ``fails_to_pull``. Containers get addresses only in the ``networks`` that a test has added.
@@ -58,7 +59,7 @@ class Engine:
     def __init__(self, name: str, root: Path):
         self.name, self.root, self.on_start = name, root, lambda container: None
         self.on_command = lambda words: None
-        self.on_inspect = lambda container: None
+        self.on_inspect = self.on_replace = lambda container: None
         self.containers: list[Container] = []
         self.volumes: dict[str, dict] = {}
         self.images: dict[str, str] = {}
@@ -103,8 +104,10 @@ class Engine:
                 return fields | names if key else None
             case ["networks"]:
                 return [network.describe(self.name) for network in self.networks.values()]
-            case ["networks", name]:
-                return self.networks[name].describe(self.name) if name in self.networks else None
+            case ["networks", key]:
+                return next(
+                    (n.describe(self.name) for n in self.networks.values() if key in (n.name, n.id)), None
+                )
             case ["info"]:
                 return {"DockerRootDir": DOCKER_ROOT}
         raise NotImplementedError(path)
@@ -162,6 +165,8 @@ class Engine:
             case ["container inspect" | "inspect", name]:
                 state = self.find_container(name).state
                 return state if options["format"] == ["{{.State.Status}}"] else ""
+            case ["rename", key, name] if name == self.find_container(key).final_name:
+                self.find_container(key).is_renamed = True
             case ["logs", name]:
                 return self.find_container(name).log
             case ["events"] if options["filter"][1:] == ["event=die"]:

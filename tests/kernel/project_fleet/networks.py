@@ -16,22 +16,32 @@ ADDRESS_KEYS = {4: "IPv4Address", 6: "IPv6Address"}
 @dataclass(eq=False)
 class Endpoint:
     """A container's place in a network. ``asked`` is its IPAMConfig. ``addresses`` are those that it has
-    while it runs, by IP version."""
+    while it runs, by IP version. ``mac`` is the one that it was created with, and ``network_id`` that of its
+    last start."""
 
     aliases: list[str] = field(default_factory=list)
     asked: dict[str, str] = field(default_factory=dict)
     addresses: dict[int, str] = field(default_factory=dict)
     is_overlay: bool = False
+    mac: str = ""
+    network_id: str = ""
 
     @property
     def is_operational(self):
         """Whether the swarm has chosen its address, which Docker then shows as if it was asked for."""
         return self.is_overlay and bool(self.addresses) and not self.asked
 
+    def _describe_mac(self):
+        if self.addresses:
+            return self.mac or f"02:42:{ip_address(self.addresses[4]).packed.hex(':')}"
+        return "" if self.network_id else self.mac
+
     def describe(self):
         asked = {"IPv4Address": self.addresses.get(4, "")} if self.is_operational else self.asked
         return {
             "Aliases": self.aliases or None,
+            "NetworkID": self.network_id,
+            "MacAddress": self._describe_mac(),
             "IPAMConfig": asked or None,
             "IPAddress": self.addresses.get(4, ""),
             "GlobalIPv6Address": self.addresses.get(6, ""),
@@ -47,7 +57,7 @@ class Network:
     def __init__(self, name, subnets):
         self.name, self.subnets, self.labels = name, [*map(ip_network, subnets)], {}
         self.engines, self.refused, self.on_join = {}, [], lambda host, container: None
-        self._lock = threading.Lock()
+        self.id, self._lock = name, threading.Lock()
 
     def add_hosts(self, hosts):
         """Create the network with an anchor on these hosts, also after one was wiped."""
@@ -65,7 +75,7 @@ class Network:
         return [container for container in containers if self.name in container.endpoints]
 
     def describe(self, host):
-        fields = {"Name": self.name, "Id": self.name, "Driver": self.driver, "Labels": self.labels}
+        fields = {"Name": self.name, "Id": self.id, "Driver": self.driver, "Labels": self.labels}
         return fields | {"IPAM": {"Config": [self._describe_pool(host, subnet) for subnet in self.subnets]}}
 
     def check_addresses(self, asked):
@@ -78,6 +88,8 @@ class Network:
         """Give a container that starts its addresses. Raises `DockerError`."""
         with self._lock:
             endpoint, pools = container.endpoints[self.name], self.describe(host)["IPAM"]["Config"]
+            if endpoint.network_id not in ("", self.id):
+                raise DockerError(f"network {endpoint.network_id} not found")
             others = (other.endpoints.get(self.name, Endpoint()) for other in self.list_members())
             taken = {address for other in others for address in other.addresses.values()}
             taken.update(pool["Gateway"] for pool in pools)
@@ -89,6 +101,7 @@ class Network:
                     raise DockerError(self.refusal)
                 addresses[dynamic.version] = asked or self._choose_address(dynamic, taken)
             endpoint.addresses, endpoint.is_overlay = addresses, self.driver == "overlay"
+            endpoint.network_id = self.id
 
     def _find_free(self, addresses, taken):
         if not (found := next((address for address in map(str, addresses) if address not in taken), "")):

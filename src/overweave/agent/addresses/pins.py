@@ -1,7 +1,8 @@
 """Gives stopped containers their services' addresses, and asks the tool to tell the clients.
 
 Compose can give an address only to a service with one container, and would count it as a change of settings.
-So a container is connected anew between its creation and its start.
+So a container is connected anew between its creation and its start. That makes Docker 25 to 29.2 forget a
+`mac_address`, so a container gets no pin where it has one.
 """
 
 from __future__ import annotations
@@ -14,9 +15,10 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.gossip.pinned_addresses import list_endpoints
 from overweave.agent.model.addresses import Claim, Grants, Pin, Question
+from overweave.agent.model.pins import is_our_pin
 from overweave.agent.project.frames import NEED, NOTE, Failure, read_chunks, send_frame
 from overweave.agent.project.project import HostProject
-from overweave.agent.project.state import get_label, get_name
+from overweave.agent.project.state import get_label, get_name, read_saved_endpoints
 
 from .books import read_books
 from .requests import list_fleet_networks
@@ -27,7 +29,7 @@ if TYPE_CHECKING:
 ANSWER_SECONDS = 120
 """A service may be down while its host waits for the tool, whose connection may be dead."""
 TOOL_IS_GONE = "the tool does not answer"
-KEPT_SETTINGS = ("Aliases", "Links", "DriverOpts", "GwPriority", "MacAddress")
+KEPT_SETTINGS = ("Aliases", "Links", "DriverOpts", "GwPriority")
 ADDRESS_ERROR = re.compile(
     r"attaching to network failed|(?<!bind: )address already in use|invalid address|no configured subnet",
     re.I,
@@ -75,12 +77,8 @@ class Pinner:
         for entry, service in ((entry, get_label(entry, "service")) for entry in entries):
             for network, endpoint in list_endpoints(entry).items():
                 address = _get_asked_address(endpoint)
-                if (
-                    (lease := book.get(network, {}).get(address))
-                    and lease["is_pin"]
-                    and lease["service"] == service
-                ):
-                    pin = Pin(address=address, address6=lease["address6"])
+                if is_our_pin(entry["Labels"], book, network, address):
+                    pin = Pin(address=address, address6=book[network][address]["address6"])
                     pins.setdefault((service, network), []).append(pin)
         return pins
 
@@ -95,8 +93,8 @@ class Pinner:
         inherited: Grants = {}
         for entry in entries:
             for network in sorted(list_endpoints(entry).keys() & self._networks):
-                if _get_asked_address(list_endpoints(entry)[network]):
-                    # The user may have chosen one that clients translate.
+                if _get_asked_address(list_endpoints(entry)[network]) or self._has_own_mac(entry, network):
+                    # It may get an address that clients translate.
                     must_publish = True
                     continue
                 claims.append(Claim(container=entry["Id"], network=network, inherited=""))
@@ -107,6 +105,14 @@ class Pinner:
         if entries and (must_publish or not all(claim["inherited"] for claim in claims)):
             grants = self.publish(claims) or inherited
         self._reconnect([entry for entry in entries if entry["Id"] in grants], grants)
+
+    def _has_own_mac(self, entry: Any, network: str) -> bool:
+        """Return whether a stopped container asks for a MAC address. The API shows that only until its first
+        start, and after a power loss it shows the one that Docker had chosen."""
+        if entry["State"] == "created" and list_endpoints(entry)[network].get("MacAddress"):
+            return True
+        details = self._project.engine.get(f"/containers/{entry['Id']}/json")
+        return bool(details and read_saved_endpoints(details).get(network, {}).get("DesiredMacAddress"))
 
     def unpin_refused(self, entries: Sequence[Any]) -> bool:
         """Let Docker choose the addresses of the containers that could not get theirs. Return whether there
@@ -141,8 +147,6 @@ class Pinner:
     def _reconnect_endpoint(self, container: Any, network: str, pin: Pin | None) -> None:
         endpoint, name = list_endpoints(container)[network], container["Name"].lstrip("/")
         settings = {key: endpoint[key] for key in KEPT_SETTINGS if endpoint.get(key)}
-        if endpoint.get("IPAddress"):
-            settings.pop("MacAddress", None)  # A power loss has left what Docker had chosen.
         own = {key: value for key, value in (endpoint.get("IPAMConfig") or {}).items() if value}
         if not pin:
             own = {key: value for key, value in own.items() if key not in ("IPv4Address", "IPv6Address")}

@@ -10,7 +10,7 @@ import os
 import time
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.gossip.pinned_addresses import ANCHOR_LABEL, get_asked_address, list_endpoints, read_json
+from overweave.agent.gossip.pinned_addresses import ANCHOR_LABEL, list_endpoints
 from overweave.agent.linux.namespaces import enter_namespace
 from overweave.agent.linux.translations import read_translations, write_translations
 from overweave.agent.model.addresses import (
@@ -27,6 +27,7 @@ from overweave.agent.model.addresses import (
     locate_book,
     read_network,
 )
+from overweave.agent.model.pins import get_asked_address
 from overweave.agent.model.placement import locate_record
 from overweave.agent.project.frames import NOTE, send_frame
 from overweave.agent.project.project import HostProject, write_durably
@@ -37,6 +38,7 @@ from overweave.agent.project.state import (
     is_of_service,
     parse_time,
     read_records,
+    read_saved_endpoints,
 )
 from overweave.agent.runtime.engine import EngineError
 from overweave.agent.runtime.proxies import digest_routes, has_fleet_socket, is_traefik
@@ -121,8 +123,7 @@ class _Containers:
         details = self.inspect(entry["Id"]) if assigned and not is_own else None
         is_asked = bool(asked.get("IPv4Address"))
         if is_asked and is_overlay and details:
-            # The API shows an address that the swarm has chosen as if the container had asked for it.
-            saved = list_endpoints(read_json(f"{os.path.dirname(details['HostnamePath'])}/config.v2.json"))
+            saved = read_saved_endpoints(details)
             is_asked = network not in saved or bool(get_asked_address(saved[network]))
         return Endpoint(
             container=entry["Id"],

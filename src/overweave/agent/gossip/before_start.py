@@ -1,8 +1,8 @@
 """Prepares the start of a container that Docker has given up on. finish-boot.sh runs it.
 
 Arguments: the action, the file of the notes on addresses, Docker's data directory, and for ``release`` a
-container's ID and a file for its `Attempts`. It imports no module from outside this folder, whose changes
-would rewrite the unit on all hosts.
+container's ID and a file for its `Attempts`. From outside this folder it imports only model/pins.py, since
+changes of its modules rewrite the unit on all hosts.
 """
 
 from __future__ import annotations

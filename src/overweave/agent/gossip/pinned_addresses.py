@@ -20,12 +20,14 @@ import os
 import re
 import socket
 
+from overweave.agent.model.pins import HOLD_LABEL, get_asked_address, is_our_pin
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
 ENGINE_SOCKET, ENGINE_SECONDS = "/var/run/docker.sock", 60
-ANCHOR_LABEL, HOLD_LABEL = "io.overweave.anchor", "io.overweave.hold"
+ANCHOR_LABEL = "io.overweave.anchor"
 BOOK_FOLDER = "/srv/overweave/.state"
 SWARM_ID_LENGTH = 25
 TIMEOUT = "context deadline exceeded"
@@ -49,12 +51,6 @@ def read_json(path: str) -> Any:
 
 def list_endpoints(container: Any) -> dict[str, Any]:
     return (container.get("NetworkSettings") or {}).get("Networks") or {}
-
-
-def get_asked_address(endpoint: Any) -> str:
-    """Return the address that the next start will ask the swarm for; "" for any."""
-    asked = {} if endpoint.get("IPAMOperational") else endpoint.get("IPAMConfig") or {}
-    return str(asked.get("IPv4Address") or asked.get("IPv6Address") or "")
 
 
 def has_failed(container: Any) -> bool:
@@ -117,16 +113,6 @@ def forget_address(container_id: str, network: str, endpoint: Any) -> bool:
 
 def get_labels(container: Any) -> dict[str, str]:
     return (container.get("Config") or {}).get("Labels") or {}
-
-
-def is_our_pin(container: Any, network: str, address: str, books: str = BOOK_FOLDER) -> bool:
-    """Return whether `up` has given a container this address."""
-    labels = get_labels(container)
-    book = read_json(f"{books}/{labels.get('com.docker.compose.project')}.addresses")
-    with contextlib.suppress(LookupError, TypeError):
-        lease = book[network][address]
-        return bool(lease["is_pin"] and lease["service"] == labels["com.docker.compose.service"])
-    return HOLD_LABEL in labels
 
 
 def find_occupant(network: str, address: str, own_name: str) -> str:
@@ -211,10 +197,12 @@ def release_addresses(path: str, container: Any, attempts: Attempts) -> int:
     container_id, name, pins = container.get("ID", ""), container.get("Name", "").lstrip("/"), {}
     # In a swarm, no anchor has a fixed address.
     free = [*read_json(path).get(container_id, ()), *attempts.freed, get_labels(container).get(ANCHOR_LABEL)]
+    labels = get_labels(container)
+    book = read_json(f"{BOOK_FOLDER}/{labels.get('com.docker.compose.project')}.addresses")
     for network, endpoint in list_endpoints(container).items():
         if not ((address := get_asked_address(endpoint)) and has_failed(container)):
             continue
-        if is_our_pin(container, network, address):
+        if is_our_pin(labels, book, network, address):
             pins[network] = address
         elif len(endpoint.get("NetworkID") or "") != SWARM_ID_LENGTH:
             # Only a swarm pins by accident, and a connection by hand leaves no ID.

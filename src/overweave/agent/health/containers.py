@@ -7,19 +7,31 @@ import re
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from overweave.agent.comparison.comparer import ContainerComparer, Reading, get_recorded_shape
 from overweave.agent.model.vitals import Vitals
-from overweave.agent.project.state import get_label, get_name, has_finished, has_volume, parse_time
+from overweave.agent.project.state import (
+    get_label,
+    get_name,
+    has_finished,
+    has_volume,
+    is_of_service,
+    parse_time,
+)
 from overweave.agent.runtime.engine import EngineClient
 from overweave.agent.runtime.start_errors import describe_start_error
 
 from .crashes import CrashLog
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
+
+    from overweave.agent.model.placement import ProjectRecord
 
 PASSING_TIME = re.compile(r"(\d{1,4}|About an?) (minute|hour|day|week|month|year)s?")
 """In a container's status. Without it, the status changes only if something has happened."""
 STOPPED_STATES = (b"T", b"Z")
+REFRESH_SECONDS = 300
+"""The engine's list does not show what `docker update` has changed."""
 
 
 class Inspection(NamedTuple):
@@ -29,37 +41,48 @@ class Inspection(NamedTuple):
     vitals: Vitals
     pid: int
     started: float
+    reading: Reading
+    time: float
 
 
 class ContainerObserver:
     """Inspects a container only if the engine's list shows a change, or it has started within a minute.
 
-    ``engine_folders`` are those in which Docker keeps the inspected containers.
+    ``engine_folders`` are those in which Docker keeps the inspected containers. `ContainerComparer` explains
+    ``may_wait``.
     """
 
-    def __init__(self, engine: EngineClient) -> None:
+    def __init__(self, engine: EngineClient, *, may_wait: bool) -> None:
+        self._comparer = ContainerComparer(engine, may_wait=may_wait)
         self.crashes, self._engine = CrashLog(engine), engine
         self.inspections: dict[str, Inspection] = {}
         self.engine_folders: list[str] = []
 
-    def take_vitals(self, entries: Sequence[Any]) -> list[Vitals]:
-        """Return the vitals of the engine's listed containers. Raises `EngineError`."""
+    def take_vitals(self, records: Mapping[str, ProjectRecord], entries: Sequence[Any]) -> list[Vitals]:
+        """Return the vitals of the services' containers, given the engine's list of all. Raises
+        `EngineError`."""
         inspections, found = {}, []
-        for entry in entries:
-            status, seen = PASSING_TIME.sub("", entry["Status"]), self.inspections.get(entry["Id"])
-            if not seen or seen.status != status or "second" in status:
+        self._comparer.look_around(entries)
+        for entry in filter(is_of_service, entries):
+            status, seen = _summarize_entry(entry), self.inspections.get(entry["Id"])
+            is_stale = not seen or seen.status != status or time.monotonic() > seen.time + REFRESH_SECONDS
+            if is_stale or "second" in entry["Status"]:
                 seen = self._inspect_container(entry, status)
             if not seen:
                 continue
             inspections[entry["Id"]], now = seen, time.time()
             is_running = seen.vitals.state == "running"
+            record, differences = records.get(seen.vitals.project), []
+            if record and seen.vitals.service in record["started"]:
+                shape = get_recorded_shape(record, seen.vitals.service)
+                differences = self._comparer.compare(entry, seen.reading, shape)
             found.append(
                 seen.vitals._replace(
                     name=get_name(entry),
                     age=now - entry["Created"],
                     uptime=max(0, now - seen.started) if is_running else 0,
                     is_frozen=is_running and is_frozen(seen.pid),
-                    lost_network=_find_lost_network(entry) if seen.vitals.is_alive else "",
+                    differences=differences,
                 )
             )
         self.inspections = inspections
@@ -94,19 +117,15 @@ class ContainerObserver:
             # `docker info` would say so, too, but waits for a swarm's leader.
             is_in_containerd = container.get("Driver") == "overlayfs"
             self.engine_folders = [root, *["/var/lib/containerd"] * is_in_containerd]
-        return Inspection(status, vitals, state["Pid"], parse_time(state["StartedAt"]))
+        started, reading = parse_time(state["StartedAt"]), self._comparer.read(container)
+        return Inspection(status, vitals, state["Pid"], started, reading, time.monotonic())
 
 
-def _find_lost_network(entry: Any) -> str:
-    """Return the network that a listed container was created on, if it has been disconnected; else "".
-
-    Another network may have replaced an external one, and the engine records only the first of several.
-    """
-    first: str = entry.get("HostConfig", {}).get("NetworkMode", "none")
-    present = entry["NetworkSettings"]["Networks"] or {}
-    if first in (*present, "none", "host") or first.startswith("container:"):
-        return ""
-    return first if not present or first.startswith(f"{get_label(entry, 'project')}_") else ""
+def _summarize_entry(entry: Any) -> str:
+    """Return a text that changes when a listed container starts or ends, or is renamed or connected."""
+    endpoints = entry["NetworkSettings"]["Networks"] or {}
+    connections = sorted(f"{name}={endpoint.get('EndpointID')}" for name, endpoint in endpoints.items())
+    return " ".join((PASSING_TIME.sub("", entry["Status"]), get_name(entry), *connections))
 
 
 def is_frozen(pid: int) -> bool:

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.health import Disk, HostHealth
 from overweave.agent.project.project import HostProject
-from overweave.agent.project.state import is_of_service
 from overweave.agent.runtime.engine import EngineClient
 
 from .containers import ContainerObserver
@@ -30,9 +29,9 @@ class ObservedProject(HostProject):
 class HealthObserver:
     """Keeps what has not changed from one observation to the next."""
 
-    def __init__(self, engine: EngineClient, seconds: float) -> None:
-        """Prepare to observe, and to wait so long for a disk."""
-        self.containers, self._seconds = ContainerObserver(engine), seconds
+    def __init__(self, engine: EngineClient, seconds: float, *, may_wait: bool = False) -> None:
+        """Prepare to observe, and to wait so long for a disk. `ContainerComparer` explains ``may_wait``."""
+        self.containers, self._seconds = ContainerObserver(engine, may_wait=may_wait), seconds
         # A thread that is left behind must not share a connection.
         self._storage_engine = EngineClient(seconds)
         self._places: dict[str, dict[str, Place]] = {}
@@ -42,7 +41,7 @@ class HealthObserver:
     def observe(self, records: Mapping[str, ProjectRecord], entries: Sequence[Any]) -> HostHealth:
         """Return how the projects are doing, given the engine's list of all containers. Raises
         `EngineError`."""
-        vitals = self.containers.take_vitals([e for e in entries if is_of_service(e)])
+        vitals = self.containers.take_vitals(records, entries)
         # A volume can't go or change while a container has it.
         if (situation := (records, [entry["Id"] for entry in entries])) != self._located_for:
             self._places, self._located_for = {}, situation

@@ -6,6 +6,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .comparison import PIN, Difference
 from .placement import Placement, ProjectRecord, StartOutcome
 from .visits import Visit
 from .vitals import UNKNOWN_CODE, Vitals
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
 NOT_RUNNING, MISPLACED, UNHEALTHY = "placement.missing", "placement.stray", "placement.unhealthy"
 CRASHING, RESTARTED, UNFINISHED = "placement.crashing", "placement.restarted", "placement.unfinished"
 WRITERS, LOST_DATA, DISK = "placement.writers", "placement.data", "resources.disk"
+DIFFERS, UNPINNED = "placement.differs", "placement.unpinned"
 READ_ONLY, HANGING = "resources.read-only", "resources.hanging"
 UNANSWERED, UNEXPECTED, CERTIFICATE = "visits.answer", "visits.listed", "visits.certificate"
 PROJECT_CHECKS = ("placement.", "visits.", DISK, READ_ONLY, HANGING)
@@ -39,6 +41,7 @@ class Ailment(NamedTuple):
     - ``path``: that of the data or the disk, or the URL of the visit, if it is about one.
     - ``is_doubtful``: a few seconds will show whether it is a fault.
     - ``may_heal``: it may end by itself, if its cause has just gone.
+    - ``difference``: that of the container, if it is about one.
     """
 
     check: str
@@ -50,6 +53,7 @@ class Ailment(NamedTuple):
     path: str = ""
     is_doubtful: bool = False
     may_heal: bool = False
+    difference: Difference | None = None
 
     @property
     def line(self) -> str:
@@ -93,7 +97,7 @@ class HostHealth(NamedTuple):
     def decode(cls, value: Any) -> HostHealth:
         containers, data, disks, visits = value
         return cls(
-            [Vitals(*row) for row in containers],
+            [*map(Vitals.decode, containers)],
             [Ailment(*row) for row in data],
             [Disk(*row) for row in disks],
             [*map(Visit.decode, visits)],
@@ -159,6 +163,9 @@ def _judge_server(
     elif len(own) < wanted:
         yield Ailment(NOT_RUNNING, False, project, service, f"has {len(own)} of its {wanted} containers")
     for container in own:
+        yield from _judge_differences(container)
+        if (broken := container.breakage) and (container.is_alive or broken.is_leftover):
+            continue
         check = UNHEALTHY if container.state == "running" else NOT_RUNNING
         if container.is_looping:
             # Each start attracts requests that the next crash loses, however many replicas are well.
@@ -176,6 +183,22 @@ def _judge_server(
             yield _blame(container, check, "has no healthy container", is_error=True)
         else:
             yield _blame(container, check, "is placed here, and does not run", is_error=True)
+
+
+def _judge_differences(container: Vitals) -> Iterator[Ailment]:
+    """Yield what breaks a container, or else its other differences. A stopped one is judged as such."""
+    broken = container.breakage
+    for found in [broken] if broken else container.differences:
+        if container.is_alive or found.is_leftover:
+            yield Ailment(
+                UNPINNED if found.aspect == PIN else DIFFERS,
+                found.breaks,
+                container.project,
+                container.service,
+                f"is not what it should be: {container.name} {found.describe()}",
+                container.name,
+                difference=found,
+            )
 
 
 def _judge_job(own: Sequence[Vitals]) -> Iterator[Ailment]:

@@ -15,6 +15,8 @@ from .visits import VisitSettings, make_empty_settings
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from .shapes import Shape
+
 ROOT = "/srv/overweave"
 STATE_FOLDER = f"{ROOT}/.state"
 SCRATCH_FOLDER = f"{STATE_FOLDER}/scratch"
@@ -123,9 +125,11 @@ class Placement(TypedDict):
 
 
 class StartOutcome(TypedDict, total=False):
-    """How the wait for a service has ended: with so many ``replicas``, or it ``was_passed_over`` because it
-    is optional. Earlier builds wrote neither."""
+    """How a service's start has ended. Once Compose has brought its containers up to date, they have a
+    ``shape``. The wait ends with so many ``replicas``, or it ``was_passed_over`` because it is optional.
+    Earlier builds wrote none of them."""
 
+    shape: Shape
     replicas: int
     was_passed_over: bool
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from .comparison import Difference
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -35,7 +37,7 @@ class Vitals(NamedTuple):
     - ``has_finished``: it has done a short job, and ended by itself.
     - ``is_entrance``: clients call it at its host's address, so no other host can stand in for it.
     - ``is_frozen``: a signal has stopped all its processes.
-    - ``lost_network``: the one that it was created on, if it runs without that.
+    - ``differences``: from what its service should be.
     - ``exit_code``, ``was_out_of_memory``: how its last run has ended.
     - ``start_error``: why Docker could not start it.
     - ``restarts``: how often Docker has started it again since anybody else did.
@@ -54,7 +56,7 @@ class Vitals(NamedTuple):
     has_finished: bool = False
     is_entrance: bool = False
     is_frozen: bool = False
-    lost_network: str = ""
+    differences: Sequence[Difference] = ()
     exit_code: int = 0
     was_out_of_memory: bool = False
     start_error: str = ""
@@ -64,10 +66,20 @@ class Vitals(NamedTuple):
     uptime: float = 0
     log: str = ""
 
+    @classmethod
+    def decode(cls, row: Any) -> Vitals:
+        vitals = cls(*row)
+        return vitals._replace(differences=[Difference(*found) for found in vitals.differences])
+
     @property
     def is_alive(self) -> bool:
         """Whether it runs, or Docker is about to start it again."""
         return self.state in ("running", "restarting")
+
+    @property
+    def breakage(self) -> Difference | None:
+        """The first of its differences that breaks something."""
+        return next((difference for difference in self.differences if difference.breaks), None)
 
     @property
     def usual_run(self) -> float:
@@ -89,7 +101,7 @@ class Vitals(NamedTuple):
     @property
     def is_serving(self) -> bool:
         return self.state == "running" and not (
-            self.health == "unhealthy" or self.is_frozen or self.lost_network or self.is_looping
+            self.health == "unhealthy" or self.is_frozen or self.breakage or self.is_looping
         )
 
     @property
@@ -106,8 +118,8 @@ class Vitals(NamedTuple):
 
     def describe_trouble(self) -> str:
         """Return a sentence on a container that is not well, or has crashed."""
-        if self.lost_network:
-            trouble = f"is not on its network {self.lost_network}"
+        if self.breakage:
+            trouble = self.breakage.describe()
         elif self.is_looping:
             last = f"last {self.describe_exit()} after {self.runs[-1]:.0f} s"
             trouble = f"was restarted {self.restarts} times, and {last}"

@@ -7,6 +7,7 @@ import os
 import tempfile
 
 from overweave.agent.addresses.pins import Pinner
+from overweave.agent.comparison.mending import clear_leftovers
 from overweave.agent.model.needs import JOB
 from overweave.agent.model.placement import STATE_FOLDER
 from overweave.agent.readiness.waiting import Expectation, await_container
@@ -22,6 +23,7 @@ TIES = ("depends_on", "links", "volumes_from", "network_mode", "pid", "ipc")
 
 def start_containers(project: HostProject, service: str, restarts: bool, seconds: float) -> None:
     """Start or restart a service's containers and no others, and wait for them."""
+    clear_leftovers(project, [service])
     ids = [entry["Id"] for entry in project.list_entries([service])]
     try:
         _run_verb_unpinning(project, service, ids, restarts=restarts)

@@ -11,6 +11,7 @@ import os
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.addresses.requests import list_addressed_projects, survey_addresses
+from overweave.agent.comparison.recording import compare_project, complete_shapes
 from overweave.agent.health.observer import HealthObserver
 from overweave.agent.images.identity import inspect_container_image, inspect_image
 from overweave.agent.model.addresses import AddressSurvey
@@ -82,6 +83,7 @@ class ProjectReport(NeedsReport):
     inputs: dict[str, str]
     named_images: dict[str, str]
     conflicts: list[tuple[str, str, str]]
+    differences: Mapping[str, Sequence[Sequence[Any]]]
     machine: str
     proxy_exemptions: list[str] | None
     has_new_facts: bool
@@ -115,7 +117,7 @@ def _observe_health(
     project: HostProject, records: Mapping[str, ProjectRecord], entries: Sequence[Any]
 ) -> HostHealth:
     """Return how the projects are doing, with the last words of the containers that ail."""
-    health = HealthObserver(project.engine, DISK_SECONDS).observe(records, entries)
+    health = HealthObserver(project.engine, DISK_SECONDS, may_wait=True).observe(records, entries)
     ailing = [c for c in health.containers if c.project in records and (c.has_crashed or not c.is_well)]
     ailing.sort(key=lambda container: container.is_well)
     inspected = filter(None, (project.engine.get(f"/containers/{c.id}/json") for c in ailing[:MAX_LOGS]))
@@ -182,6 +184,7 @@ def inspect_project(
     record, entries = project.record, list_entries(project.engine, project.name)
     record["folder"] = record["folder"] or folder
     before = copy.deepcopy(record)
+    complete_shapes(project, mounts)
     if any(parse_key(key).path.startswith("~") for targets in mounts.values() for key in targets.values()):
         record["pins"].setdefault("~", get_login_home())
     conflicts = []
@@ -234,6 +237,7 @@ def inspect_project(
         "inputs": {name: digest_inputs(project, **arguments) for name, arguments in inputs.items()},
         "named_images": {get_label(entry, "service"): _read_image_name(project, entry) for entry in entries},
         "conflicts": conflicts,
+        "differences": compare_project(project),
         "machine": os.uname().machine,
         "proxy_exemptions": read_proxy_exemptions(ENVIRONMENT["HOME"]),
         "has_new_facts": record != before,

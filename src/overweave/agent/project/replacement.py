@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.addresses.pins import Pinner, ask_tool
+from overweave.agent.comparison.mending import clear_leftovers
 from overweave.agent.model.addresses import SPARE_SECONDS
 from overweave.agent.readiness.health_checks import check_unchecked
 from overweave.agent.readiness.waiting import Expectation, await_container
@@ -305,6 +306,7 @@ def _remove_others(project: HostProject, services: Sequence[str]) -> None:
 
 def settle_updates(project: HostProject, drain: float) -> None:
     """End the updates that were cut off: undo them before their switch, and finish them after it."""
+    clear_leftovers(project, project.record["started"])
     leaving: list[Any] = []
     for service, kept in project.record["journal"].items():
         entries = project.list_entries([service])

@@ -7,6 +7,9 @@ import os
 from typing import TYPE_CHECKING
 
 from overweave.agent.addresses.requests import forget_addresses
+from overweave.agent.comparison.comparer import list_surplus
+from overweave.agent.comparison.mending import clear_leftovers, find_broken_services
+from overweave.agent.comparison.recording import Definitions, record_shapes
 from overweave.agent.data.exposed_files import ChangedFile
 from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import (
@@ -24,7 +27,7 @@ from overweave.agent.model.shipping import COMPOSE_FILES
 from overweave.agent.runtime.serving import hide_containers
 
 from .files import delete_unused_files
-from .frames import NOTE, send_frame
+from .frames import NOTE, Failure, send_frame
 from .inspection import digest_inputs
 from .origins import read_signature
 from .places import index_mounts, inspect_data, list_used_keys, locate_data, observe_data
@@ -36,7 +39,7 @@ from .starts import Starter
 from .state import get_label
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
 
 def start_services(
@@ -59,24 +62,33 @@ def start_services(
     """
     record, restarted, before = project.record, [], dict(project.record["started"])
     rolling = {order["service"]: order for order in rollouts}
+    clear_leftovers(project, services)
+    former, definitions = _list_ids(project, services), Definitions(project)
+    broken = find_broken_services(project, definitions, services)
+    unchanged = set()
     for name, wanted in services.items():
         wanted["inputs"] = digest_inputs(project, **inputs[name])
         last = {**wanted, **record["started"].get(name, wanted)}
         must_restart = is_replaced(last["follows"], wanted["follows"])  # type: ignore[arg-type]
         is_outdated = (last["content"], last["inputs"]) != (wanted["content"], wanted["inputs"])
         starts_first = name in rolling and rolling[name]["starts_first"]
-        if is_outdated or name in forced or (must_restart and starts_first):
+        if name in before and last["settings"] == wanted["settings"]:
+            unchanged.add(name)
+        if is_outdated or (must_restart and starts_first):
             record["outdated"].append(name)
         elif must_restart:
             restarted.append(name)
+    remade = {*forced, *broken} - {*record["outdated"]}
+    record["outdated"] += sorted(remade)
+    restarted = [name for name in restarted if name not in remade]
     rolling = {name: order for name, order in rolling.items() if name not in restarted}
     record["started"].update(services)
     record["deployed"] = deployed
     _claim_data(project, data, named)
-    outdated = {get_label(entry, "service") for entry in project.list_entries(services)} & {
-        *record["outdated"]
-    }
-    starter = Starter(project, no_deps=no_deps)
+    outdated = former.keys() & {*record["outdated"]}
+    # With other settings, a network that the files lack may be one that they had.
+    starter = Starter(project, no_deps=no_deps, further={n: broken[n] for n in unchanged & broken.keys()})
+    older = {key for ids in former.values() for key in ids}
     try:
         starter.renew_services(outdated - rolling.keys(), "--force-recreate")
         starter.restart_services({*restarted} - outdated)
@@ -87,9 +99,30 @@ def start_services(
         failed = replace_containers(project, updates, starter, seconds)
         record["outdated"] = sorted({*record["outdated"]} - rolling.keys() | {*failed})
         record["started"].update({name: before[name] for name in failed if name in before})
+        record_shapes(project, definitions, services.keys() - {*failed}, before, older)
+    except Failure:
+        with contextlib.suppress(Failure):
+            clear_leftovers(project, services)
+        present = _list_ids(project, services)
+        record_shapes(project, definitions, [n for n, ids in present.items() if not ids & older], before)
+        # Nothing has happened to these, so no later run has anything to finish or to undo.
+        intact = {name for name in remade & unchanged & former.keys() if present.get(name) == former[name]}
+        record["outdated"] = sorted({*record["outdated"]} - intact)
+        record["started"].update({name: before[name] for name in intact})
+        raise
     finally:
         observe_data(project, list_used_keys(project, services))
         project.save_record()
+
+
+def _list_ids(project: HostProject, services: Collection[str]) -> dict[str, set[str]]:
+    """Return the IDs of the containers of those services that have any, without the surplus ones."""
+    ids: dict[str, set[str]] = {}
+    entries = project.list_entries(services)
+    surplus = list_surplus(entries)
+    for entry in (entry for entry in entries if entry not in surplus):
+        ids.setdefault(get_label(entry, "service"), set()).add(entry["Id"])
+    return ids
 
 
 def _claim_data(project: HostProject, keys: Sequence[str], named: Sequence[str]) -> None:
@@ -117,8 +150,10 @@ def create_services(
     for name, wanted in services.items():
         wanted["inputs"] = digest_inputs(project, **inputs[name])
     _claim_data(project, data, named)
+    clear_leftovers(project, services)
     Starter(project, no_deps=True).run_compose(services, "--no-start")
     project.record["started"].update(services)
+    record_shapes(project, Definitions(project), services, {})
     observe_data(project, list_used_keys(project, services))
     project.save_record()
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from overweave.agent.addresses.pins import Pinner
 from overweave.agent.runtime.serving import hide_containers, read_passes
 
-from .frames import Failure
+from .frames import NOTE, Failure, send_frame
 from .overrides import override_services
 from .project import HostProject
 from .state import STOPPED, get_label, get_name
@@ -17,16 +17,22 @@ from .state import STOPPED, get_label, get_name
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
 
+    from overweave.agent.comparison.mending import FurtherNetworks
+
 SLOW_SECONDS = 2
 """When Compose has waited so long for some container to stop, the other services go on without it."""
 HIDING_SECONDS = 120
 
 
 class Starter:
-    """Starts services during one request. With ``no_deps``, Compose leaves their dependencies alone."""
+    """Starts services during one request. With ``no_deps``, Compose leaves their dependencies alone. The new
+    containers of the services in ``further`` also get those networks."""
 
-    def __init__(self, project: HostProject, *, no_deps: bool) -> None:
+    def __init__(
+        self, project: HostProject, *, no_deps: bool, further: Mapping[str, FurtherNetworks] | None = None
+    ) -> None:
         self._project, self._no_deps, self.pinner = project, no_deps, Pinner(project)
+        self._further = further or {}
 
     def run_compose(
         self, names: Iterable[str], *options: str, variables: Mapping[str, str] | None = None
@@ -39,6 +45,7 @@ class Starter:
 
     def start_created(self, names: Collection[str], *options: str) -> None:
         """Start the services' containers as they are. An address that can't be had keeps none from that."""
+        self._connect_further_networks(names)
         try:
             if changes := self._relax_dependencies():
                 with override_services(self._project, changes) as variables:
@@ -49,6 +56,16 @@ class Starter:
             if not self.pinner.unpin_refused(self._project.list_entries(names)):
                 raise
             self.start_created(names, *options)
+
+    def _connect_further_networks(self, names: Collection[str]) -> None:
+        services = [name for name in names if self._further.get(name)]
+        for entry in self._project.list_entries(services) if services else ():
+            for network, aliases in self._further[get_label(entry, "service")].items():
+                if entry["State"] != "created" or network in entry["NetworkSettings"]["Networks"]:
+                    continue
+                body = {"Container": entry["Id"], "EndpointConfig": {"Aliases": aliases}}
+                if problem := self._project.engine.post(f"/networks/{network}/connect", body):
+                    send_frame(NOTE, f"warning: {get_name(entry)} is no longer on {network}: {problem}")
 
     def _relax_dependencies(self) -> dict[str, list[str]]:
         """Return the settings with which Compose does not wait until Docker, too, has checked the services

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 from datetime import datetime
@@ -99,6 +100,21 @@ def parse_time(text: str) -> float:
     return datetime.fromisoformat(text[:19] + zone).timestamp() + float(f"0{fraction}")
 
 
+def _read_saved_state(container: Any) -> Any:
+    """Return the engine's own file on an inspected container, which says more than its API. Raises `OSError`
+    and `ValueError`."""
+    folder = os.path.dirname(os.path.dirname(container["HostnamePath"]))
+    with open(f"{folder}/{container['Id']}/config.v2.json", "rb") as file:
+        return json.load(file)
+
+
+def read_saved_endpoints(container: Any) -> dict[str, Any]:
+    """Return a container's endpoints in the engine's own file, by network; none before its first start."""
+    with contextlib.suppress(OSError, ValueError, LookupError, TypeError):
+        return dict(_read_saved_state(container)["NetworkSettings"]["Networks"])
+    return {}
+
+
 def has_finished(container: Any) -> bool:
     """Tell a job from a server that was stopped, which exits with 0, too."""
     if not container or (container["State"].get("Health") and container["HostConfig"].get("PortBindings")):
@@ -107,11 +123,7 @@ def has_finished(container: Any) -> bool:
         return False
     started, ended = (parse_time(container["State"][key]) for key in ("StartedAt", "FinishedAt"))
     try:
-        # The API does not have this field.
-        with open(
-            f"{os.path.dirname(container['HostnamePath'])}/../{container['Id']}/config.v2.json", "rb"
-        ) as file:
-            was_stopped = json.load(file)["HasBeenManuallyStopped"]
+        was_stopped = _read_saved_state(container)["HasBeenManuallyStopped"]
         may_be_shutdown = container["Config"].get("ExposedPorts") and ended < os.path.getmtime(
             "/run/docker.pid"
         )

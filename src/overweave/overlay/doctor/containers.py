@@ -33,7 +33,7 @@ def check_missing_networks(live: Live, places: Places) -> Iterator[Fault]:
     network, else a warning.
 
     The check is skipped while the cluster store or the Swarm managers are unavailable, because Docker then
-    lists no overlays.
+    lists no overlays. The rule for projects reports the containers of `up`.
     """
     if live.records is None and backend_of(live.fleet).traits.scope != "local":
         return
@@ -46,8 +46,13 @@ def check_missing_networks(live: Live, places: Places) -> Iterator[Fault]:
         if live.records is None and live.facts.hosts[host].member.there:
             continue
         holders = {holder.name for holder in find_holders(live.facts.hosts[host])}
+        records = live.facts.hosts[host].projects.records
         for attachment in (a for a in live_host.attachments or () if a.container not in holders):
-            if _may_be_started(attachment) and attachment.network not in existing:
+            if (
+                attachment.project not in records
+                and _may_be_started(attachment)
+                and attachment.network not in existing
+            ):
                 make_finding = error if attachment.network_name in fleet_networks else warning
                 message = (
                     f"{attachment.container} is stopped and can't start: its network "

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from overweave.core.model import HOLD_LABEL
-from overweave.remote.facts.docker.attachments import PROJECT, SERVICE
+from overweave.remote.facts.docker.attachments import PROJECT
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -30,9 +30,11 @@ def remove_holders(host: HostFacts, networks: Collection[str] | None, why: str) 
 
 def is_pinned(facts: FleetFacts, host: str, name: str, network: str, address: str) -> bool:
     """Return whether the container ``name`` has this IPv4 address from `up`, as a pin or as a holder."""
+    # Imported late: most deployments replace no network.
+    from overweave.agent.model.pins import is_our_pin
+
     labels = next((c.labels for c in facts.hosts[host].containers if c.name == name), {})
-    lease = facts.books.get(labels.get(PROJECT, ""), {}).get(network, {}).get(address)
-    return HOLD_LABEL in labels or bool(lease and lease["is_pin"] and lease["service"] == labels.get(SERVICE))
+    return is_our_pin(labels, facts.books.get(labels.get(PROJECT, ""), {}), network, address)
 
 
 def collect_service_addresses(facts: FleetFacts, network: str) -> set[str]:

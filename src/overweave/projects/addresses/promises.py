@@ -8,7 +8,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from overweave.agent.model.addresses import can_pin, make_empty_survey, read_network
-from overweave.core.wording import format_count, join_first_items
+from overweave.core.wording import format_count
 from overweave.overlay.planning.address_pools import is_in_pool, iter_free_addresses
 from overweave.remote.steps import CreateNetwork, Step
 
@@ -89,18 +89,3 @@ def _describe_unprotected(decided: AddressDecisions, network: str) -> Iterator[s
                 f"{client['name']} on {host} can't be told of new addresses, because {reason}. If it looks "
                 "names up only once, restart it afterwards"
             )
-
-
-def describe_unpinned(decided: AddressDecisions, renewed: set[str]) -> Iterator[str]:
-    """Yield a note on the services that keep addresses which Docker has chosen."""
-    names = {
-        lease["service"]
-        for leases in decided.book.values()
-        for lease in leases.values()
-        if not (lease["is_pin"] or lease["is_idle"])
-    }
-    if unpinned := sorted(names - renewed):
-        yield (
-            f"{join_first_items(unpinned, 5)}: until the next update, a crash or a reboot may change the "
-            "address that clients remember. `overweave up --force-recreate` gives lasting ones"
-        )

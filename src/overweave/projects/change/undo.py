@@ -38,7 +38,7 @@ def for_undo(failed: Change, project: ProjectPlan, states: States, arrived: Coll
     if _is_paused(project, states):
         return Undoing(None, [f"{name} stays as it is, as `failure_action: pause` says; {way_on}"])
     replaced = {
-        n for n in project.bundle.services if list_service_ids(states, n) - list_service_ids(before, n)
+        n for n in project.bundle.services if _list_started_ids(states, n) - list_service_ids(before, n)
     }
     # An earlier run that has failed may have replaced some, too.
     upgraded = list_stateful(states) & {
@@ -61,6 +61,12 @@ def for_undo(failed: Change, project: ProjectPlan, states: States, arrived: Coll
     if jobs := sorted(replaced.intersection(project.outcomes.get("run", ()))):
         lines.append(f"{', '.join(jobs)} has run, and no migration is undone")
     return Undoing(change, lines)
+
+
+def _list_started_ids(states: States, service: str) -> set[str]:
+    """Return the IDs of a service's containers, without those that were only created."""
+    containers = (container for state in states.values() for container in state.list_containers(service))
+    return {container.id for container in containers if container.state != "created"}
 
 
 def _advise(failed: Change, project: str, history: History, services: Collection[str]) -> str:

@@ -27,6 +27,8 @@ from overweave.projects.releases.advice import advise_on_catching_up, advise_on_
 from overweave.projects.releases.history import find_history
 from overweave.projects.survey.facts import States, find_placement
 
+from .differences import advise_on_difference
+
 CONSEQUENCES = {
     MISPLACED: "each copy has its own data, and clients reach any of them",
     WRITERS: "two servers on the same files destroy them",
@@ -76,6 +78,9 @@ def _advise(ailment: Ailment, host: str, states: States, container: Vitals | Non
         return _advise_on_data(ailment, has_container=bool(states[host].list_containers(ailment.service)))
     if advice := _advise_on_change(ailment.project, ailment.service, states):
         return advice
+    if container and (found := ailment.difference or container.breakage):
+        mending = advise_on_catching_up(ailment.project, find_history(states))
+        return advise_on_difference(ailment.project, ailment.service, container.name, found, mending)
     if not container:
         return f"`{advise_on_catching_up(ailment.project, find_history(states))}` starts it"
     return _advise_on_container(ailment, container, states, now)
@@ -108,9 +113,7 @@ def _advise_on_data(ailment: Ailment, *, has_container: bool) -> str:
 def _advise_on_container(ailment: Ailment, container: Vitals, states: States, now: float) -> str:
     words, name = f"-p {quote(container.project)} {quote(container.service)}", quote(container.name)
     steps = ["give it a higher mem_limit, or its host more memory"] if container.was_out_of_memory else []
-    if container.lost_network:
-        steps.append(f"`overweave up --force-recreate {words}` connects it again")
-    elif ailment.check == CRASHING:
+    if ailment.check == CRASHING:
         steps += filter(None, [advise_on_release(container, find_history(states), now)])
     elif ailment.check == RESTARTED or container.service in find_placement(states)["jobs"]:
         pass

@@ -8,6 +8,7 @@ from collections.abc import Collection, Container, Iterator, Mapping
 from overweave.agent.model.health import (
     NOT_RUNNING,
     UNFINISHED,
+    UNPINNED,
     Ailment,
     judge_disks,
     judge_homeless,
@@ -28,6 +29,7 @@ from overweave.projects.releases.history import find_history, get_attempt
 from overweave.projects.survey.facts import States, find_differing_replicas, find_placement, survey_fleet
 
 from .advice import explain_ailment
+from .differences import warn_of_unpinned
 
 CHANGE_NAMES = {ROLLBACK: "a rollback", DRAIN: "a drain", UNDRAIN: "the return", FAIL_OVER: "a fail-over"}
 PATIENCE_SECONDS = 40
@@ -56,7 +58,10 @@ def judge_services(
         for host, e in errors.items()
     ]
     findings += (found for name, states in projects.items() for found in _find_damage(name, states))
-    findings += (explain_ailment(ailment, host, states, time.time()) for host, ailment, states in ailments)
+    findings += (
+        explain_ailment(a, host, states, time.time()) for host, a, states in ailments if a.check != UNPINNED
+    )
+    findings += warn_of_unpinned((host, ailment) for host, ailment, _ in ailments)
     for name, states in projects.items():
         findings += _judge_records(session, name, states, ignored)
     return findings

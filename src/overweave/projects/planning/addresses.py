@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from functools import cached_property
 
 from overweave.projects.addresses.decisions import AddressDecisions, AddressScope
 from overweave.projects.addresses.fleet import FleetAddresses
-from overweave.projects.addresses.promises import Demand, Doubt, describe_unpinned, find_doubts
+from overweave.projects.addresses.promises import Demand, Doubt, find_doubts
 from overweave.projects.addresses.steps import TranslateAddresses
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.remote.steps import Stage
@@ -87,6 +87,3 @@ class AddressPlanner:
                         f"{name} is in its host's network, and is not told of a new address of "
                         f"{demand.service}. If it looks names up only once, restart it afterwards",
                     )
-
-    def describe_unpinned(self, started: Collection[str]) -> Iterator[str]:
-        return describe_unpinned(self._present, {*started})

@@ -15,7 +15,7 @@ from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.projects.survey.facts import States
 
 from .shipment import Shipment
-from .starts import ADOPTED, Starts
+from .starts import ADOPTED, UNCONFIRMED, Starts
 
 FILE_NOTES = {
     KEEP: "{host} keeps what was written there: yours differ in {files} of {mount}. "
@@ -40,7 +40,7 @@ adopted one that has got new containers."""
 def list_outcomes(
     bundle: Bundle, states: States, starts: Starts, built: Iterable[str], removed: Iterable[str]
 ) -> Outcomes:
-    reasons = group_by_key((name, reason) for (name, _), reason in starts.items())
+    reasons = group_by_key((name, reason) for (name, _), reason in starts.items() if reason != UNCONFIRMED)
 
     def choose_outcome(name: str) -> str:
         if name not in reasons:

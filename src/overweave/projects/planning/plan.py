@@ -34,6 +34,7 @@ from .addresses import AddressPlanner
 from .decisions import Decisions
 from .differences import describe_differences, find_broken_expectations
 from .http_proxies import find_proxied_calls
+from .mending import describe_containers, list_leftovers
 from .obstacles import ObstacleFinder
 from .outcomes import (
     HostFiles,
@@ -50,7 +51,7 @@ from .placement import Place
 from .proxies import foresee_containers
 from .records import make_placement, plan_records, plan_settlement
 from .shipment import Shipment
-from .starts import ADOPTED, StartPlanner, Starts
+from .starts import ADOPTED, UNCONFIRMED, StartPlanner, Starts
 from .strategy import Strategy, describe_shifting_ports
 
 
@@ -168,7 +169,7 @@ class _ProjectPlanner:
             for host, shipment in self.packer.shipments.items()
             for found in list_host_files(host, shipment, self.files[host].actions)
         ]
-        updated = {name for name, host in starts if states[host].runs(name)}
+        updated = {n for (n, host), why in starts.items() if states[host].runs(n) and why != UNCONFIRMED}
         doubts = self._addresses.list_doubts(demands := self._starter.list_demands(starts))
         doubted = {doubt.network for doubt in doubts}
         checks = Stage("checks", tuple(self._plan_checks()))
@@ -351,13 +352,13 @@ class _ProjectPlanner:
                 f"{', '.join(adopted)}. Keep the former folder: it is still mounted, but would start all "
                 "services"
             )
-        yield from self._addresses.describe_unpinned({name for name, _ in self._starts})
+        yield from describe_containers(bundle.name, states, self._starts)
         yield from describe_abandonment(find_placement(states), placement, decided.intent.away)
 
     def _settle_updates(self) -> Iterator[Step]:
         remote, drain = self.decided.bundle.remote, self.decided.intent.drain
         for host, state in self.decided.states.items():
-            if names := sorted(state.record["journal"]):
+            if names := sorted({*state.record["journal"], *list_leftovers(state)}):
                 yield SettleUpdates(host, "an update was cut off", remote, names, drain)
 
     def _restore_backup(self) -> Iterator[Step]:

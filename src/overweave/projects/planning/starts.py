@@ -31,10 +31,13 @@ from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.steps import Stage, Step
 
 from .intent import Intent
+from .mending import MEND, needs_mending
 from .records import complete_started
 from .strategy import Strategy, choose_strategy, find_obstacle
 
 ADOPTED, NEW_HERE = "is adopted", "is new here"
+UNCONFIRMED = "has yet to be found ready"
+"""The reason for a service that runs as it should, and is only awaited."""
 Starts = Mapping[tuple[str, str], str]
 """The reason for each service and host on which Compose has to run."""
 
@@ -169,15 +172,25 @@ class StartPlanner:
             or self._lacks_other_image(name),
             "has another image": not is_back and any(not state.runs_image(c, image) for c in containers),
             "is to be recreated": name in self.intent.forced,
+            MEND: name not in self._jobs and needs_mending(state, name, must_run=must_run),
             "restarts with a dependency": any(
-                (other, at) in earlier for at, other in self._list_followed(name, host)
+                earlier.get((other, at), UNCONFIRMED) != UNCONFIRMED
+                for at, other in self._list_followed(name, host)
             )
             or is_replaced(last["follows"], self._list_followed_ids(name, host)),
             "is not ready": not last["is_ready"]
             or name in state.record["journal"]
             or (must_run and is_short),
         }
-        return next((reason for reason, holds in reasons.items() if holds), "")
+        reason = next((reason for reason, holds in reasons.items() if holds), "")
+        return UNCONFIRMED if reason == "is not ready" and self._runs_whole(name, host) else reason
+
+    def _runs_whole(self, name: str, host: str) -> bool:
+        """Return whether Compose has brought a service up to date on a host, and has nothing to start."""
+        state, replicas = self.states[host], self.bundle.services[name].replicas
+        is_current = "shape" in self.started[host][name] and name not in state.record["journal"]
+        counts = {len(state.list_containers(name)), len(state.list_running([name]))}
+        return is_current and name not in self._jobs and replicas > 0 and counts == {replicas}
 
     def _lacks_other_image(self, name: str) -> bool:
         """Return whether a service is to go back to another image, which no host has."""
@@ -209,7 +222,9 @@ class StartPlanner:
                     yield from self._revisit(turns[0], lookout, f"a crash must not reach {pairs[0][0]}")
                 steps: list[Step] = []
                 for host, names in group_by_key(pairs).items():
-                    steps += (*copy_files(host, names), self._start(host, names, starts))
+                    steps += copy_files(host, names)
+                    if due := [name for name in names if starts[name, host] != UNCONFIRMED]:
+                        steps.append(self._start(host, due, starts))
                 steps += self._await([pair for pair in pairs if pair[1] in awaited], starts, lookout)
                 yield Stage(" + ".join(dict.fromkeys(name for _, name in pairs)), tuple(steps))
         pairs = [(host, name) for name, host in starts]

@@ -7,6 +7,7 @@ from dataclasses import field
 from typing import Any, NamedTuple
 
 from overweave.agent.model.addresses import AddressSurvey, make_empty_survey
+from overweave.agent.model.comparison import Difference
 from overweave.agent.model.health import HostHealth
 from overweave.agent.model.needs import Holder, HostImage, Ports
 from overweave.agent.model.placement import (
@@ -101,6 +102,7 @@ class HostState:
     - ``named_images``: the name by which each service's containers got their image.
     - ``conflicts``: the service, source and target of each writable mount that an adoption would lose.
     - ``proxy_exemptions``: its `noProxy`; None if Compose gives its containers no HTTP proxy.
+    - ``differences``: how each container is not what it should be, by its name.
     - ``addresses``: those on the project's networks.
     - ``has_new_facts``: ``record`` has more than the host has saved.
 
@@ -120,6 +122,7 @@ class HostState:
     definitions: Mapping[str, Any] = field(default_factory=dict, repr=False)
     named_images: Mapping[str, str] = field(default_factory=dict)
     conflicts: Iterable[tuple[str, str, str]] = ()
+    differences: Mapping[str, Sequence[Difference]] = field(default_factory=dict)
     machine: str = ""
     proxy_exemptions: Sequence[str] | None = None
     has_files: bool = False
@@ -139,6 +142,9 @@ class HostState:
             "containers": tuple(ServiceContainer(*row) for row in fields["containers"]),
             "data": {key: DataState.decode(row) for key, row in fields["data"].items()},
             "images": {name: HostImage(*row[:-1], tuple(row[-1])) for name, row in fields["images"].items()},
+            "differences": {
+                name: [Difference(*row) for row in rows] for name, rows in fields["differences"].items()
+            },
             "port_holders": [(Ports(*ports), Holder(*holder)) for ports, holder in fields["port_holders"]],
             "name_holders": {name: Holder(*row) for name, row in fields["name_holders"].items()},
         }

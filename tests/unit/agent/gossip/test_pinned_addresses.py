@@ -6,7 +6,8 @@ import json
 
 import pytest
 
-from overweave.agent.gossip.pinned_addresses import HOLD_LABEL, is_our_pin, write_notes
+from overweave.agent.gossip.pinned_addresses import write_notes
+from overweave.agent.model.pins import HOLD_LABEL, is_our_pin
 
 ASSIGNED = {"IPAMConfig": {"IPv4Address": "10.211.0.5"}, "IPAMOperational": True, "NetworkID": "n"}
 ASKED = ASSIGNED | {"IPAMOperational": False}
@@ -52,6 +53,5 @@ LEASE = {"service": "web", "is_pin": True}
         (WEB, ["damaged"], False),
     ],
 )
-def test_address_is_our_pin_only_if_the_book_gives_it_to_that_service(tmp_path, labels, book, is_ours):
-    (tmp_path / "shop.addresses").write_text(json.dumps(book))
-    assert is_our_pin({"Config": {"Labels": labels}}, "net", "10.0.1.9", str(tmp_path)) is is_ours
+def test_address_is_our_pin_only_if_the_book_gives_it_to_that_service(labels, book, is_ours):
+    assert is_our_pin(labels, book, "net", "10.0.1.9") is is_ours

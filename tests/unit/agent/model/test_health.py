@@ -2,6 +2,7 @@
 
 import pytest
 
+from overweave.agent.model.comparison import MISSING, NAME, NETWORK, PIN, SURPLUS, Difference
 from overweave.agent.model.health import Disk, HostHealth, judge_disks, judge_homeless, judge_project
 from overweave.agent.model.placement import make_empty_record
 from overweave.agent.model.vitals import UNKNOWN_CODE, Vitals
@@ -9,6 +10,8 @@ from overweave.agent.model.vitals import UNKNOWN_CODE, Vitals
 WELL = Vitals("shop", "web", "shop-web-4", uptime=5000)
 SICK, KILLED = WELL._replace(health="unhealthy"), WELL._replace(state="exited", exit_code=137, uptime=0)
 LOOPING = WELL._replace(restarts=3, runs=[17, 17, 17], exit_code=1, uptime=6)
+CUT_OFF = WELL._replace(differences=[Difference(NETWORK, MISSING, "shop_default", breaks=True)])
+LEFTOVER = KILLED._replace(state="created", differences=[Difference(NAME, SURPLUS, breaks=True)])
 MB, GB = 10**6, 10**9
 
 
@@ -35,7 +38,15 @@ CASES = {
     "paused": ([WELL._replace(state="paused")], [], "error missing"),
     "unhealthy": ([SICK], [], "error unhealthy"),
     "frozen without a health check": ([WELL._replace(is_frozen=True)], [], "error unhealthy"),
-    "taken off its network": ([WELL._replace(lost_network="shop_default")], [], "error unhealthy"),
+    "taken off its network": ([CUT_OFF], [WELL], "error differs"),
+    "stopped, and taken off its network": ([CUT_OFF._replace(state="exited")], [], "error missing"),
+    "half replaced": ([WELL, LEFTOVER], [], "error differs"),
+    "on a further network": (
+        [WELL._replace(differences=[Difference(NETWORK, SURPLUS)])],
+        [],
+        "warning differs",
+    ),
+    "recreated by hand": ([WELL._replace(differences=[Difference(PIN, MISSING)])], [], "warning unpinned"),
     "sick on both hosts": ([SICK], [SICK], "error unhealthy"),
     "a replica here is well": ([SICK, WELL], [], "warning unhealthy"),
     "a replica elsewhere is well": ([KILLED], [WELL], "warning missing"),
