@@ -38,6 +38,7 @@ nav:
   - Check and fix:
       - check.md
       - health.md
+      - visits.md
       - monitoring.md
       - troubleshooting.md
       - trace.md

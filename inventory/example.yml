@@ -166,6 +166,14 @@ compose:
     fleet_socket: [proxy]     # These services get the fleet socket in place of Docker's: docs/proxy.md. Without the
                               # key, those that have it keep it.
     separate_data: [cache]    # These services may start empty, and have separate data on each host: docs/data.md.
+    visits:                   # Lists up to 50 requests that must pass: docs/visits.md. `false` turns all visits of the
+                              # project off, also the automatic ones.
+      - url: https://shop.example.com/health  # The port is a published one. The name is sent to it, and never looked
+                              # up. A URL on its own stands for this key.
+        status: [200]         # The statuses that pass. By default, all below 400 do.
+        text: ok              # A text that the first 256 KB of the response must contain.
+        service: proxy        # The service that has the port, also as PROJECT/SERVICE. It is needed only for one in its
+                              # host's network, or if several have that port.
 
 # The `networks` key lists additional Docker networks, which `overweave apply-networks` creates and
 # removes: docs/networks.md.

@@ -6,10 +6,22 @@ import os
 from collections.abc import Mapping
 from dataclasses import field
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from .declared_networks import WantedNetwork
 from .frozen import frozen
 from .names import is_valid_swarm_name
+
+if TYPE_CHECKING:
+    from overweave.agent.model.visits import ListedVisit
+
+
+@frozen
+class WantedVisits:
+    """What an entry of the inventory says about a project's visits."""
+
+    listed: tuple[ListedVisit, ...] = ()
+    is_off: bool = False
 
 
 @frozen
@@ -29,6 +41,8 @@ class ComposeSource:
     fleet_socket: tuple[str, ...] | None = None
     separate_data: tuple[str, ...] = ()
     """The services of which each host may have its own data, or none."""
+    visits: WantedVisits | None = field(default=None, compare=False)
+    """None for a project that the inventory does not list, which keeps what the hosts have recorded."""
     is_named_by_user: bool = field(default=False, compare=False)
     """-p, the shell or this run's env file gives the project another name than it would have had."""
 

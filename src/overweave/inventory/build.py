@@ -23,7 +23,7 @@ from overweave.core.model import (
 from overweave.core.store_versions import check_store_version, get_version_from_tag
 
 from .bgp import build_bgp, read_password
-from .check import build_check_settings
+from .check import build_check_settings, build_visits
 from .hosts_option import split_ssh_target
 from .monitor import build_monitor
 from .networks import build_wanted_networks, refuse_unknown_hosts
@@ -101,6 +101,7 @@ def _build_compose_source(project: GivenProject, folder: Path) -> ComposeSource:
         tuple((name, tuple(hosts)) for name, hosts in project.place.items()),
         None if project.fleet_socket is None else tuple(project.fleet_socket),
         tuple(project.separate_data),
+        build_visits(project.visits),
     )
 
 

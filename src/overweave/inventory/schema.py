@@ -17,7 +17,7 @@ from overweave.core.printable import to_safe_line
 from overweave.core.wording import split_comma_list
 
 from .bgp import FalseOrBgp, GivenBgp, GivenRouter
-from .check import GivenAccept, GivenCheck
+from .check import GivenAccept, GivenCheck, GivenVisit, GivenVisits
 from .fields import Choice, Flag, HostName, Model, Mtu, Name, Net, Number, Text, Value, Word
 from .hosts_option import split_ssh_target
 from .monitor import FlagOrMonitor, GivenMonitor
@@ -314,6 +314,7 @@ class GivenProject(Model):
     profiles: _Names = []
     fleet_socket: _Names | None = None
     separate_data: _Names = []
+    visits: GivenVisits = []
     place: dict[
         Name,
         Annotated[
@@ -395,6 +396,7 @@ MODEL_BY_SECTION: dict[str, type[BaseModel]] = {
     "images": GivenImages,
     "images.archives": GivenArchive,
     "compose": GivenProject,
+    "compose.visits": GivenVisit,
     "networks": GivenNetwork,
     "networks.subnets": GivenSubnet,
     "networks.containers": GivenContainer,

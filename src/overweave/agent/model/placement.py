@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 from .data_keys import ANONYMOUS, parse_key
 from .releases import History, complete_history, make_empty_history
-from .visits import VisitSettings, make_empty_settings
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -90,6 +89,24 @@ class Deployment(TypedDict):
     time: float
     who: str
     folder: str
+
+
+class VisitSettings(TypedDict):
+    """What a project's files and the inventory say about visits, and a host can't see in its containers.
+
+    - ``listed``: the fields of each `ListedVisit`.
+    - ``protocols``: by service and its container's port, the `app_protocol`.
+    - ``routes``: by service, the fields of each `Route`.
+    """
+
+    is_off: bool
+    listed: list[list[Any]]
+    protocols: dict[str, dict[str, str]]
+    routes: dict[str, list[list[Any]]]
+
+
+def make_empty_settings() -> VisitSettings:
+    return VisitSettings(is_off=False, listed=[], protocols={}, routes={})
 
 
 class Placement(TypedDict):

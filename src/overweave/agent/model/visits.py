@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from .placement import VisitSettings
 
 DEFAULT_PORTS = {"http": 80, "https": 443}
 SCHEMES = tuple(DEFAULT_PORTS)
@@ -42,24 +43,6 @@ class Route(NamedTuple):
     name: str
     path: str = "/"
     networks: Sequence[str] = ()
-
-
-class VisitSettings(TypedDict):
-    """What a project's files and the inventory say about visits, and a host can't see in its containers.
-
-    - ``listed``: the fields of each `ListedVisit`.
-    - ``protocols``: by service and its container's port, the `app_protocol`.
-    - ``routes``: by service, the fields of each `Route`.
-    """
-
-    is_off: bool
-    listed: list[list[Any]]
-    protocols: dict[str, dict[str, str]]
-    routes: dict[str, list[list[Any]]]
-
-
-def make_empty_settings() -> VisitSettings:
-    return VisitSettings(is_off=False, listed=[], protocols={}, routes={})
 
 
 class Site(NamedTuple):
@@ -107,6 +90,7 @@ class Visit(NamedTuple):
     - ``name``: the host name that is asked for; "" for none.
     - ``statuses``, ``text``: what a listed visit expects.
     - ``has_answered``: it has had a good answer before this one.
+    - ``host_address``: how the user calls its host, which only the tool knows.
     """
 
     project: str
@@ -124,6 +108,7 @@ class Visit(NamedTuple):
     statuses: Sequence[int] = ()
     text: str = ""
     has_answered: bool = False
+    host_address: str = ""
     answer: Answer = Answer()
 
     @classmethod
@@ -165,8 +150,8 @@ class Visit(NamedTuple):
         return self.address in ("0.0.0.0", "::")  # noqa: S104
 
     def format_url(self, host: str) -> str:
-        """Return the URL that a visitor would type, given the name or the address of the visit's host."""
-        name = self.name or (host if self.is_on_all_addresses else self.address)
+        """Return the URL that a visitor would type, given the name of the visit's host."""
+        name = self.name or ((self.host_address or host) if self.is_on_all_addresses else self.address)
         return f"{self.scheme}://{format_authority(self.scheme, name, self.port)}{self.path}"
 
     def describe_answer(self) -> str:
@@ -188,19 +173,21 @@ class Visit(NamedTuple):
 
 def format_authority(scheme: str, name: str, port: int) -> str:
     """Return a host and a port as a URL has them."""
-    return (f"[{name}]" if ":" in name else name) + ("" if port == DEFAULT_PORTS[scheme] else f":{port}")
+    return (f"[{name}]" if ":" in name else name) + ("" if port == DEFAULT_PORTS.get(scheme) else f":{port}")
 
 
 class VisitOrder(TypedDict, total=False):
     """Which visits a host is to make.
 
-    - ``projects``: without this key, all that it has records of.
+    - ``projects``: without this key, all that have a record or ``settings``.
     - ``networks``: also the Compose projects that have a container on one of these.
+    - ``sites``: also these; the fields of each `Site`.
     - ``settings``: by project, in place of the recorded ones.
     - ``is_patient``: a site that has never answered gets as much time as the others.
     """
 
     projects: list[str]
     networks: list[str]
+    sites: list[list[Any]]
     settings: dict[str, VisitSettings]
     is_patient: bool

@@ -36,6 +36,7 @@ from overweave.agent.leaving.remains import survey_remains
 from overweave.agent.leaving.removal import forget_project, remove_own_files, remove_project_folder
 from overweave.agent.readiness.waiting import await_services
 from overweave.agent.readiness.watching import watch_services
+from overweave.agent.visits.requests import read_logs, visit_sites
 
 from .console import attach_docker
 from .control import receive_container_files, send_container_files, start_containers
@@ -84,6 +85,8 @@ UNLOCKED: tuple[Any, ...] = (
     remove_one_offs,
     find_release_image,
     survey_projects,
+    visit_sites,
+    read_logs,
     send_archive,
     serve_changes,
     serve_sparse_files,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.visits import Route, Site, Visit, VisitOrder, VisitSettings
+from overweave.agent.model.visits import Route, Site, Visit, VisitOrder
 from overweave.agent.project.state import get_label, get_name, is_of_service
 
 from .choice import Claim, VisitChooser
@@ -17,7 +17,7 @@ from .routes import NGINX_PROXY
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
 
-    from overweave.agent.model.placement import ProjectRecord
+    from overweave.agent.model.placement import ProjectRecord, VisitSettings
     from overweave.agent.runtime.engine import EngineClient
 
 MAX_VISITS, MAX_THREADS = 256, 32
@@ -47,8 +47,8 @@ class Visitor:
             self._list_claims(entrances, running, records, settings),
             [*_list_answered(records, records), *(site for _, site in read_notes(keys))],
         )
-        projects = {*order.get("projects", records), *_iter_attached(entries, order.get("networks", ()))}
-        watched = _list_answered(records, projects)
+        projects = {*order.get("projects", settings), *_iter_attached(entries, order.get("networks", ()))}
+        watched = [*_list_answered(records, projects), *(Site(*row) for row in order.get("sites", ()))]
         visits = [
             visit
             for entrance in entrances

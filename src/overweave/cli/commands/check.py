@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from invoke.exceptions import Exit
@@ -21,7 +22,7 @@ from overweave.core.not_asked import UnreachableHosts
 from overweave.overlay.check.run import run_check
 from overweave.overlay.check.verdict import CheckVerdict
 from overweave.overlay.proof.matrix import Matrix
-from overweave.projects.check.placements import check_placements
+from overweave.projects.check.placements import check_with_visits
 
 CHECK_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
 
@@ -53,9 +54,9 @@ def check(c: FleetContext, options: Options = CHECK_OPTIONS, compose: list[str] 
         _print_log_path_early(),
         start_run(c, options, skip_unreachable=True) as run,
     ):
-        verdict = run.gather(
-            run_check, [*_compare_compose_files(run, compose), *run.gather(check_placements)]
-        )
+        differences = _compare_compose_files(run, compose)
+        findings, visits = run.gather(check_with_visits)
+        verdict = replace(run.gather(run_check, [*differences, *findings]), visits=visits)
         if run.files.on_stdout:
             last.callback(run.progress, "", verdict.summary)
         else:

@@ -177,14 +177,17 @@ def report_outcome(
     """Show what a change has done, followed by some ``lines``. The JSON report is of this ``kind``, and also
     has the ``fields``. Exits if the networks' proof has failed."""
     from overweave.cli.report.check import check_data, check_text
+    from overweave.cli.report.site_addresses import addresses_to_json, render_addresses
 
     verdict, proof = outcome.verdict, outcome.proof
+    visits = verdict.visits if verdict else {}
     report = build_json_report(
         kind,
         **fields,
         placements=placements_to_json(outcome.planned.projects),
         **data.applied_plan_to_json(outcome.plan, proof, run.progress.seconds),
         outcomes=outcome.services,
+        addresses=addresses_to_json(outcome.services, visits),
         check=verdict and check_data.verdict_to_json(verdict),
     )
     if proof and proof.failed:
@@ -192,4 +195,5 @@ def report_outcome(
         run.progress("", f"{proof.summary}; no service was started")
         exit_unless(False)
     shown = [check_text.render_verdict(verdict)] if verdict else []
-    run.show(Group(*shown, *render_outcomes(outcome.services), *map(Text, lines)), report)
+    addresses = render_addresses(outcome.services, visits)
+    run.show(Group(*shown, *render_outcomes(outcome.services), *map(Text, lines), *addresses), report)

@@ -20,6 +20,17 @@ class _Published(NamedTuple):
     takes_any: bool
 
 
+def read_protocols(service: Mapping[str, Any]) -> dict[str, str]:
+    """Return the `app_protocol` of each of a container's TCP ports that has one."""
+    entries = (entry for entry in require_list(service.get("ports"), "ports") if isinstance(entry, dict))
+    declared = (e for e in entries if e.get("app_protocol") and str(e.get("protocol")).lower() != "udp")
+    return {
+        port[1]: str(entry["app_protocol"]).lower()[:100]
+        for entry in declared
+        if (port := RANGE.fullmatch(str(entry.get("target")))) and int(port[1]) < 65536
+    }
+
+
 def list_fixed_ports(service: Mapping[str, Any]) -> Iterator[Ports]:
     """Yield the host's ports without which the service can't start."""
     return (entry.ports for entry in _list_published(service) if not entry.takes_any)

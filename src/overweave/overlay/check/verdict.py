@@ -24,6 +24,7 @@ from overweave.agent.model.records import (
     Accept,
     Result,
 )
+from overweave.agent.model.visits import Visit
 from overweave.core.findings import Finding, Outage, Severity, error, note
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -69,6 +70,7 @@ class CheckVerdict:
     - ``reach``: the table of which groups of containers reach each other; None without a network policy.
     - ``further_proofs``: the proofs of the networks beside the main one, by name. If one failed, ``proof``
       is that one.
+    - ``visits``: by host, also those that have passed.
     """
 
     hosts: tuple[str, ...]
@@ -80,6 +82,7 @@ class CheckVerdict:
     seconds: float
     reach: ReachMatrix | None = None
     further_proofs: Mapping[str, Matrix] = field(default_factory=dict)
+    visits: Mapping[str, Sequence[Visit]] = field(default_factory=dict)
 
     @property
     def kinds(self) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from pathlib import Path
 
+from overweave.agent.model.releases import ROLLBACK
 from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, OverweaveError, Refused
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
@@ -28,6 +29,7 @@ from overweave.projects.releases.stages import plan_first_release
 from overweave.projects.steps.services import StartServices
 from overweave.projects.survey.facts import survey_host, survey_project
 from overweave.projects.survey.remote import RemoteProject, forget_programs
+from overweave.projects.visits.change import ChangeVisits
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.steps import Plan, make_plan
 
@@ -91,6 +93,10 @@ def run_change(session: Session, change: Change, operator: Operator, *, dry_run:
                 list_warnings(planned, session.found),
             )
             return Outcome(planned, plan, findings=networks.findings, warnings=warnings)
+        # Whoever asks for a rollback wants that release, whatever the inventory expects of the present one.
+        fails_release = change.undoes_failure and change.cause.kind != ROLLBACK
+        visits = ChangeVisits(session, change.instructions.timeout, fails_release=fails_release)
+        operator = _add_first_visits(operator, visits)
         networks = prepare_networks(session, planned, lambda plan: operator.confirm(planned, plan))
         if networks.proof and networks.proof.failed:
             return Outcome(planned, networks.plan, networks.proof)
@@ -103,18 +109,30 @@ def run_change(session: Session, change: Change, operator: Operator, *, dry_run:
             )
         operator.confirm(planned, planned.plan)
         if any(project.guesses for project in planned.projects):
-            planned = _apply_with_new_images(session, planned, orders, operator, networks)
+            planned = _apply_with_new_images(session, planned, orders, operator, networks, visits)
         else:
             with _undo_failure(session, planned, operator, networks) as done:
-                _apply_steps(session, planned.plan, done)
+                _apply_steps(session, visits.complete_plan(planned.plan, planned.projects), done)
     outcome = Outcome(planned, Plan(networks.plan.stages + planned.plan.stages), networks.proof)
     if change.networks is Networks.LEAVE or not planned.projects:
         return outcome
     return replace(
         outcome,
-        verdict=_check_result(session, planned, networks, agents),
+        verdict=_check_result(session, planned, networks, agents, visits),
         services={project.name: confirm_outcomes(session, project) for project in planned.projects},
     )
+
+
+def _add_first_visits(operator: Operator, visits: ChangeVisits) -> Operator:
+    """Return an operator after whose consent to any step the sites are visited. So that comes before the
+    networks are touched, and a run with nothing to do leaves it out."""
+
+    def confirm(planned: ChangePlan, plan: Plan) -> None:
+        operator.confirm(planned, plan)
+        if plan and planned.change.networks is not Networks.LEAVE:
+            visits.visit_before(planned.projects)
+
+    return replace(operator, confirm=confirm)
 
 
 def _record_first_releases(session: Session, change: Change, *, dry_run: bool) -> Change:
@@ -143,7 +161,12 @@ def _apply_steps(session: Session, plan: Plan, done: Done) -> None:
 
 
 def _apply_with_new_images(
-    session: Session, planned: ChangePlan, orders: Sequence[Order], operator: Operator, networks: NetworkWork
+    session: Session,
+    planned: ChangePlan,
+    orders: Sequence[Order],
+    operator: Operator,
+    networks: NetworkWork,
+    visits: ChangeVisits,
 ) -> ChangePlan:
     """Get the images, and plan anew if one declares other volumes than its predecessor. Return the plan that
     was carried out."""
@@ -152,13 +175,14 @@ def _apply_with_new_images(
         found = {project.name: read_new_volumes(session, project) for project in planned.projects}
         guesses = ((p.name, name, guess) for p in planned.projects for name, guess in p.guesses.items())
         if all(guess.volumes == tuple(found[project][name]) for project, name, guess in guesses):
-            _apply_steps(session, Plan(planned.plan.stages[len(planned.preparation.stages) :]), done)
+            rest = Plan(planned.plan.stages[len(planned.preparation.stages) :])
+            _apply_steps(session, visits.complete_plan(rest, planned.projects), done)
             return planned
         orders = [replace(o, intent=replace(o.intent, volumes=found[o.bundle.name])) for o in orders]
         revised = plan_change(session, planned.change, orders)
         operator.confirm(revised, revised.plan)
     with _undo_failure(session, revised, operator, networks) as done:
-        _apply_steps(session, revised.plan, done)
+        _apply_steps(session, visits.complete_plan(revised.plan, revised.projects), done)
     return revised
 
 
@@ -249,18 +273,21 @@ def _undo_projects(
 
 
 def _check_result(
-    session: Session, planned: ChangePlan, networks: NetworkWork, agents: CheckAgents
+    session: Session, planned: ChangePlan, networks: NetworkWork, agents: CheckAgents, visits: ChangeVisits
 ) -> CheckVerdict:
     names = [project.name for project in planned.projects]
     ignored = {(project.name, name) for project in planned.projects for name in _list_untouched(project)}
     warnings = list_warnings(planned, session.found)
+    sites = visits.prepare_check(planned.projects)
     verdict = check_projects(
         session,
         names,
-        lambda: [*check_placements(session, names, ignored, is_patient=True), *warnings],
+        lambda: [*check_placements(session, names, ignored, is_patient=True, sites=sites), *warnings],
         # A deployment may have installed Python since they started.
         None if networks.plan else agents,
     )
+    visits.record_answers(sites, planned.projects)
+    verdict = replace(verdict, visits=sites.visits)
     if networks.is_trusted and verdict.failures:
         return replace(verdict, findings=(*find_faults_below(session), *verdict.findings))
     return verdict

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterable, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -16,8 +16,10 @@ from overweave.overlay.layers import rank_finding
 from overweave.overlay.session import Session
 
 if TYPE_CHECKING:
+    from overweave.agent.model.visits import Visit
     from overweave.projects.planning.outcomes import Outcomes
     from overweave.projects.planning.plan import ProjectPlan
+    from overweave.projects.visits.rounds import SiteCheck
 
 HAS_RECORDS = query("test", "-d", STATE_FOLDER)
 
@@ -28,21 +30,33 @@ def check_placements(
     ignored: Container[tuple[str, str]] = (),
     *,
     is_patient: bool = False,
+    sites: SiteCheck | None = None,
 ) -> list[Finding]:
     """Return the findings of these projects, or of all that `up` has started.
 
     The services of the ``ignored`` pairs of a project and a service need not run. A check that ``is_patient``
-    follows a change, and gives sick containers some time to recover from it.
+    follows a change, and gives sick containers some time to recover from it. ``sites`` makes the visits, if
+    the caller needs their results.
     """
-    if not names and not _has_projects(session):
+    if not (names or sites or _has_projects(session)):
         return []
     # Imported late: a fleet without projects does not wait for it.
     from overweave.projects.addresses.findings import find_address_faults
 
     from .services import judge_services
 
-    findings = judge_services(session, names, ignored, is_patient=is_patient)
+    findings = judge_services(session, names, ignored, is_patient=is_patient, sites=sites)
     return [*findings, *(fault.finding for fault in find_address_faults(session, names))]
+
+
+def check_with_visits(session: Session) -> tuple[list[Finding], Mapping[str, Sequence[Visit]]]:
+    """Return the findings of all projects, and each host's visits."""
+    if not _has_projects(session):
+        return [], {}
+    from overweave.projects.visits.rounds import SiteCheck
+
+    sites = SiteCheck.create(session)
+    return check_placements(session, sites=sites), sites.visits
 
 
 def add_address_faults(session: Session, checkup: Checkup) -> Checkup:

@@ -17,16 +17,18 @@ from overweave.agent.model.health import (
 )
 from overweave.agent.model.placement import Placement, advise_on_damage, describe_damage
 from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN
-from overweave.core.findings import Finding, error, warning
+from overweave.core.findings import Finding, Severity, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Activity
+from overweave.overlay.check.verdict import apply_accept_rules
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import describe_control_plane
 from overweave.overlay.session import Session
 from overweave.projects.releases.advice import advise_on_catching_up, advise_on_unfinished
 from overweave.projects.releases.history import find_history, get_attempt
 from overweave.projects.survey.facts import States, find_differing_replicas, find_placement, survey_fleet
+from overweave.projects.visits.rounds import SiteCheck
 
 from .advice import explain_ailment
 from .differences import warn_of_unpinned
@@ -38,12 +40,18 @@ Ignored = Container[tuple[str, str]]
 
 
 def judge_services(
-    session: Session, names: Collection[str], ignored: Ignored, *, is_patient: bool
+    session: Session,
+    names: Collection[str],
+    ignored: Ignored,
+    *,
+    is_patient: bool,
+    sites: SiteCheck | None = None,
 ) -> list[Finding]:
-    """Return the findings of the projects' services, data and disks. See `check_placements`."""
+    """Return the findings of the projects' services, sites, data and disks. See `check_placements`."""
+    sites = sites or SiteCheck.create(session, names, PATIENCE_SECONDS if is_patient else 0)
     deadline = session.clock.monotonic() + PATIENCE_SECONDS
     while True:
-        surveyed, errors = survey_fleet(session, with_health=True)
+        surveyed, errors = survey_fleet(session, with_health=True, visits=sites.order)
         projects = {name: states for name, states in surveyed.items() if name in names or not names}
         ailments = [*_iter_ailments(projects, ignored)]
         failing = [(host, ailment) for host, ailment, _ in ailments if ailment.is_error]
@@ -64,7 +72,9 @@ def judge_services(
     findings += warn_of_unpinned((host, ailment) for host, ailment, _ in ailments)
     for name, states in projects.items():
         findings += _judge_records(session, name, states, ignored)
-    return findings
+    counted = apply_accept_rules(session.fleet.check.accept, findings, ())[0]
+    has_hope = not any(finding.severity is Severity.ERROR for finding in counted)
+    return [*findings, *sites.judge_sites(surveyed, has_hope=has_hope)]
 
 
 def _iter_ailments(projects: Mapping[str, States], ignored: Ignored) -> Iterator[tuple[str, Ailment, States]]:

@@ -24,6 +24,7 @@ from overweave.projects.hosts.skipping import find_abandoned_hosts, find_hosts_b
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.projects.steps.records import RecordPlacement
 from overweave.projects.survey.facts import HostState, States, find_placement
+from overweave.projects.visits.settings import make_visit_settings
 from overweave.remote.steps import Stage
 
 from .decisions import Decisions
@@ -67,7 +68,7 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         | {name: {at: list(seen) for at, seen in describe_view(bundle, name).items()} for name in hosts},
         behind=find_hosts_behind(last, placed, hosts, intent.away),
         abandoned=find_abandoned_hosts(last, placed, hosts, states),
-        visits=last["visits"],
+        visits=make_visit_settings(bundle, states, placed, None if intent.target else bundle.visits),
     )
     if any(state.record["placement"] != placement for state in states.values()):
         placement |= {"serial": placement["serial"] + 1, "written": intent.time}

@@ -14,7 +14,7 @@ from overweave.agent.model.data_keys import (
 )
 from overweave.agent.model.needs import Inputs, Ports
 from overweave.agent.model.shipping import READ_ONLY
-from overweave.core.compose import ComposeProject
+from overweave.core.compose import ComposeProject, WantedVisits
 from overweave.core.frozen import frozen
 from overweave.inventory.compose.placement import Dependency
 from overweave.inventory.compose.text import ComposeError
@@ -124,6 +124,7 @@ class Service:
     - ``variables``: those that its environment needs, and ``environment`` what its files write into that.
     - ``settings``, ``content``: see `Started`.
     - ``volume_images``: by target.
+    - ``protocols``: the `app_protocol` of its container's ports.
     - ``host_paths``: those that its host must have. Compose reads the ``host_inputs`` there.
     - ``calls_host``: it can reach its host's ports under a name. ``numbers`` are those in its settings.
     """
@@ -152,6 +153,7 @@ class Service:
     networks: tuple[str, ...]
     is_in_host_network: bool
     ports: tuple[Ports, ...]
+    protocols: Mapping[str, str]
     container_name: str
     host_paths: frozenset[str]
     host_inputs: tuple[str, ...]
@@ -212,6 +214,7 @@ class Bundle:
     - ``storage``: by the keys of `ProjectRecord.data`.
     - ``fleet_socket``: the services that get it; None if the hosts' record decides.
     - ``socket_option``: those that --fleet-socket adds; an empty list takes it from all.
+    - ``visits``: what the inventory says of them; None if the hosts' record decides.
     - ``parts``: the projects from which a kept one was put together. Only these have its Compose files.
     """
 
@@ -234,6 +237,7 @@ class Bundle:
     notes: list[str]
     fleet_socket: tuple[str, ...] | None = None
     socket_option: list[str] | None = None
+    visits: WantedVisits | None = None
     parts: tuple[Bundle, ...] = ()
 
     @property

@@ -76,6 +76,7 @@ class _BundleReader:
     def __init__(self, source: ComposeSource, hosts: Sequence[str], reading: Reading) -> None:
         shell = {} if reading.saved else os.environ
         self._found, self._builds = find_project_files(source, shell), reading.builds
+        self._visits = source.visits
         self._folder = Path(os.path.abspath(self._found.files[0].parent))
         self._variables = ProjectVariables(self._found.env_files, self._folder, shell)
         self._model, self._loader = resolve_whole_project(self._found, source.project, self._variables.values)
@@ -159,6 +160,7 @@ class _BundleReader:
             builds=builds,
             storage=mounts.find_storage(),
             notes=[*self._summary.notes, *mounts.notes, *self._warn_of_unset_variables()],
+            visits=self._visits,
         )
 
     def _measure_depth(self) -> int:

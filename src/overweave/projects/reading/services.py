@@ -14,7 +14,7 @@ from overweave.agent.model.data_keys import (
 from overweave.agent.model.secret_values import pick_secrets
 from overweave.inventory.compose.normalize import index_settings, is_true, require_list, resolve_path
 from overweave.inventory.compose.placement import Dependency, find_dependencies
-from overweave.inventory.compose.ports import list_fixed_ports
+from overweave.inventory.compose.ports import list_fixed_ports, read_protocols
 from overweave.inventory.compose.storage import (
     find_device,
     is_config_file,
@@ -136,6 +136,7 @@ class ServiceReader:
             networks=networks,
             is_in_host_network=is_in_host_network,
             ports=tuple(list_fixed_ports(body)),
+            protocols=read_protocols(body),
             container_name=str(body.get("container_name") or ""),
             host_paths=frozenset(self._list_host_paths(body)),
             host_inputs=tuple(path for path in (*env_files, *label_files) if isinstance(path, str)),

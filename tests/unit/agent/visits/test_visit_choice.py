@@ -3,7 +3,8 @@
 import pytest
 
 from overweave.agent.model.health import CERTIFICATE, DAY_SECONDS, UNANSWERED, UNEXPECTED, judge_visits
-from overweave.agent.model.visits import Answer, ListedVisit, Route, Site, Visit, make_empty_settings
+from overweave.agent.model.placement import make_empty_settings
+from overweave.agent.model.visits import Answer, ListedVisit, Route, Site, Visit
 from overweave.agent.visits.choice import Claim, VisitChooser
 from overweave.agent.visits.entrances import Binding, Entrance, list_bindings
 from overweave.agent.visits.protocols import find_checked_ports

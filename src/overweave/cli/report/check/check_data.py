@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from overweave.agent.model.records import ACCEPTED, FAILED, KINDS, PASSED, Result
+from overweave.agent.model.visits import Visit
 from overweave.cli.report import data
 from overweave.cli.report.serialise import JsonObject, build_json_report, pick_attributes
 from overweave.overlay.check.reach import ReachMatrix
@@ -26,6 +27,7 @@ def verdict_to_json(result: CheckVerdict) -> JsonObject:
             for entry in result.failures
         ],
         findings=result.findings,
+        visits=[_visit_to_json(host, visit) for host, own in result.visits.items() for visit in own],
         accepted=[
             pick_attributes(
                 entry.rule,
@@ -39,6 +41,21 @@ def verdict_to_json(result: CheckVerdict) -> JsonObject:
         proof=data.proof_to_json(result.proof) if result.proof else None,
         proofs=result.further_proofs,
     )
+
+
+def _visit_to_json(host: str, visit: Visit) -> JsonObject:
+    return {
+        "project": visit.project,
+        "service": visit.service,
+        "host": host,
+        "url": visit.format_url(host),
+        "listed": visit.is_listed,
+        "local": visit.is_local,
+        "passed": visit.is_passed,
+        "status": visit.answer.status or None,
+        "problem": visit.answer.problem,
+        "certificate_expiry": visit.answer.expiry or None,
+    }
 
 
 def _reach_to_json(reach: ReachMatrix) -> JsonObject:

@@ -1,0 +1,46 @@
+"""The addresses at which projects answer, for the end of a change. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from rich.console import RenderableType
+from rich.text import Text
+
+from overweave.agent.model.visits import Visit
+from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
+
+from .truncation import render_json_only_count, split_at_limit
+
+Visits = Mapping[str, Sequence[Visit]]
+
+
+def list_addresses(project: str, visits: Visits) -> dict[str, list[tuple[str, Visit]]]:
+    """Return the URLs at which a project answers, each with its hosts and their visits."""
+    own = [(host, v) for host, found in visits.items() for v in found if v.project == project and v.is_passed]
+    # A proxy that routes by names has nothing at its bare address.
+    named = [(host, v) for host, v in own if not (v.proxy and not v.name and v.answer.status == 404)]
+    return dict(sorted(group_by_key((v.format_url(host), (host, v)) for host, v in named or own).items()))
+
+
+def addresses_to_json(projects: Iterable[str], visits: Visits) -> dict[str, list[str]]:
+    return {project: [*list_addresses(project, visits)] for project in projects}
+
+
+def render_addresses(projects: Iterable[str], visits: Visits) -> Iterator[RenderableType]:
+    """Yield a line for each address."""
+    for project in projects:
+        shown, omitted = split_at_limit([*list_addresses(project, visits).items()])
+        lead = f"{project} answers at "
+        for number, (url, found) in enumerate(shown):
+            line = Text(" " * len(lead) if number else lead)
+            yield line.append(to_safe_line(url, 400), "bold").append(_describe_address(found), "dim")
+        yield from render_json_only_count(len(omitted))
+
+
+def _describe_address(found: Sequence[tuple[str, Visit]]) -> str:
+    visit, hosts = found[0][1], ", ".join(dict.fromkeys(host for host, _ in found))
+    where = f"only from {hosts} itself" if visit.is_local else f"on {hosts}"
+    status = f", with {visit.answer.status}" if visit.answer.status >= 400 else ""
+    return f" ({visit.service or visit.container}, {where}{status})"

@@ -1,0 +1,147 @@
+"""Turns what the rule has found in visits into findings, each with its next step. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from overweave.agent.model.health import CERTIFICATE, UNEXPECTED, Ailment
+from overweave.agent.model.placement import ServiceContainer
+from overweave.agent.model.releases import list_lineage
+from overweave.agent.model.visits import ListedVisit, Visit
+from overweave.agent.visits.request import USER_AGENT
+from overweave.core.findings import Finding, error, warning
+from overweave.core.printable import to_safe_line
+from overweave.projects.releases.history import find_history
+from overweave.projects.survey.facts import States, find_placement
+
+from .memory import list_remembered
+
+MAX_SUSPECTS = 3
+READ_LINES, LOG_LINES, SHARED_LOG_LINES = 30, 5, 3
+"""How many lines of a log are read, and how many are shown of one service, or of each of several."""
+
+
+class Trouble(NamedTuple):
+    """What is wrong with a visit on a host."""
+
+    host: str
+    visit: Visit
+    ailment: Ailment
+
+
+class Suspect(NamedTuple):
+    """A container whose log may explain a failed visit."""
+
+    host: str
+    container: ServiceContainer
+
+
+def list_suspects(
+    trouble: Trouble, projects: Mapping[str, States], started: Collection[tuple[str, str]]
+) -> list[Suspect]:
+    """Return a container of the service behind a visit, and of those that it probably calls: the ones that
+    the run has ``started``, and then the ones that start before it."""
+    visit = trouble.visit
+    states = projects.get(visit.project, {})
+    placement = find_placement(states) if states else None
+    order = [name for name in placement["services"] if name not in placement["jobs"]] if placement else []
+    order = order or sorted({c.service for state in states.values() for c in state.containers})
+    index = order.index(visit.service) if visit.service in order else len(order)
+    others = sorted(
+        (*reversed(order[:index]), *order[index + 1 :]), key=lambda n: (visit.project, n) not in started
+    )
+    is_alone = (visit.proxy and visit.service) or visit.answer.problem.startswith(("refuses", "fails in TLS"))
+    names = [visit.service, *([] if is_alone else others)]
+    found = (next(_iter_containers(states, name, trouble), None) for name in names)
+    return [suspect for suspect in found if suspect][:MAX_SUSPECTS]
+
+
+def _iter_containers(states: States, service: str, trouble: Trouble) -> Iterator[Suspect]:
+    """Yield a service's containers: the visited one, the others on its host, and then the rest."""
+    found = (Suspect(host, c) for host, state in states.items() for c in state.list_containers(service))
+    visited = trouble.visit.container_id
+    yield from sorted(found, key=lambda s: (s.container.id != visited, s.host != trouble.host))
+
+
+def explain_trouble(
+    trouble: Trouble, projects: Mapping[str, States], logs: Mapping[str, str] | None = None
+) -> Finding:
+    """Return the finding for a trouble. ``logs`` has the last words of its suspects, by their services."""
+    ailment = trouble.ailment
+    finding = (error if ailment.is_error else warning)(
+        ailment.check,
+        to_safe_line(ailment.line, 600),
+        fix=to_safe_line("; ".join(_iter_next_steps(trouble, projects)), 1000),
+        host=trouble.host,
+    )
+    return replace(finding, containers=(ailment.alias, ailment.container), log=_format_logs(logs or {}))
+
+
+def _format_logs(logs: Mapping[str, str]) -> tuple[str, ...]:
+    lines = {name: _drop_repeated_visits(log) for name, log in logs.items()}
+    count = SHARED_LOG_LINES if sum(map(bool, lines.values())) > 1 else LOG_LINES
+    return tuple(
+        to_safe_line(f"{name} | {line}", 300) for name, own in lines.items() for line in own[-count:]
+    )
+
+
+def _drop_repeated_visits(log: str) -> list[str]:
+    """Return a log's lines with only the last one that records a visit. More would displace the cause."""
+    lines = [line for line in log.splitlines() if line.strip()]
+    last = max((number for number, line in enumerate(lines) if USER_AGENT in line), default=0)
+    return [line for number, line in enumerate(lines) if USER_AGENT not in line or number == last]
+
+
+def _iter_next_steps(trouble: Trouble, projects: Mapping[str, States]) -> Iterator[str]:
+    visit, ailment = trouble.visit, trouble.ailment
+    if ailment.check == CERTIFICATE:
+        yield f"renew it, and have {visit.container} load it"
+        return
+    if ailment.is_error:
+        # Another project has the site in its record if its change has broken it.
+        names = sorted(projects, key=lambda name: name == visit.project)
+        yield from [*filter(None, (advise_on_rollback(name, projects[name], visit) for name in names))][:1]
+    elif not (visit.has_answered or visit.name):
+        yield (
+            "if it wants a host name, list that under `visits:` in the inventory; if it speaks no HTTP, give "
+            "the port `app_protocol: tcp`"
+        )
+    if visit.project in projects:
+        yield f"`{shlex.join(('overweave', 'logs', '-p', visit.project))}` has the services' logs"
+    else:
+        yield f"`docker logs {shlex.quote(visit.container)}` there has the log of the port's container"
+
+
+def advise_on_rollback(project: str, states: States, visit: Visit) -> str:
+    """Return the rollback to the release of a project in which a site last answered; "" if that one still
+    runs, or is not kept."""
+    history, site = find_history(states), next(filter(visit.site.is_same, list_remembered(states)), None)
+    lineage = [release["number"] for release in list_lineage(history)]
+    if not (site and lineage) or history["unfinished"]:
+        return ""
+    # What ran before a project had any release has become its first.
+    number = site.release or lineage[-1]
+    if number == history["current"] or all(number != release["number"] for release in history["releases"]):
+        return ""
+    words = (
+        "overweave",
+        "rollback",
+        "-p",
+        project,
+        *(() if [number] == lineage[1:2] else ("--to", str(number))),
+    )
+    return f"`{shlex.join(words)}` returns to release {number}, in which it answered"
+
+
+def find_unmade_visits(
+    project: str, listed: Sequence[ListedVisit], made: Sequence[Visit]
+) -> Iterator[Finding]:
+    """Yield an error for each listed visit of a project that no host has made."""
+    done = {(v.scheme, v.name, v.port, v.path) for v in made if v.is_listed and v.project == project}
+    for visit in (visit for visit in listed if visit[:4] not in done):
+        problem = f"project {project} fails a listed visit: no container has the port of {visit.url}"
+        fix = "start the service that publishes it, or correct the URL in the inventory"
+        yield replace(error(UNEXPECTED, to_safe_line(problem, 600), fix=fix), containers=(project,))
