@@ -18,6 +18,7 @@ nav:
   - Start:
       - start.md
       - tutorial.md
+      - take-over.md
       - up.md
       - projects.md
       - logins.md

@@ -13,6 +13,7 @@ from tests.kernel.project_fleet.hosts import Host
 from tests.kernel.project_fleet.networks import Overlay, Routed
 from tests.lab.marks import CURRENT, CURRENT_ID
 
+from overweave.agent.adoption.requests import RECREATION
 from overweave.agent.model.releases import make_release_tag
 from overweave.agent.project.state import get_label, get_name
 from overweave.lab.waiting import wait_for
@@ -193,6 +194,17 @@ def test_scaling_adds_successors_beside_outdated_containers(docker):
     docker.write(web="deploy: {replicas: 1}, environment: [V=2]")
     docker.do(f"{UP} --detach web")
     assert docker.list_field("Id") in [{name: key} for name, key in new.items()]
+
+
+def test_dry_run_names_the_containers_that_would_be_recreated_and_changes_nothing(docker):
+    docker.write(db="environment: [V=1]", web="environment: [V=1]")
+    docker.do(f"{UP} --detach")
+    before = docker.list_field("Id")
+    assert get_label(docker.list_entries()["db-1"], "project.config_files") == f"{FOLDER}/compose.yaml"
+    docker.write(db="environment: [V=1]", web="environment: [V=2]")
+    planned = docker.do("docker compose --dry-run --ansi=never up --no-start --no-deps -- db web 2>&1")
+    assert {*RECREATION.findall(planned)} == {"pact-web-1"}
+    assert docker.list_field("Id") == before
 
 
 def test_container_is_recreated_for_new_settings_a_new_image_or_by_force(docker):

@@ -9,6 +9,7 @@ from tests.harness import ci_list
 
 ROOT = Path(__file__).parents[2]
 EMERGENCIES = "emergencies rollback_drain_and_fail_over_keep_one_database_with_all_its_rows"
+TAKE_OVER = "take_over page_takes_over_a_project_goes_back_and_moves_its_database[short]"
 STOCK_NGINX = "addresses stock_nginx_loses_no_request_in_updates_and_reaches_no_other_service[swarm]"
 CLAIMS = {
     "tests it between every two hosts": (
@@ -54,9 +55,7 @@ CLAIMS = {
     "[undoes a release]": STOCK_NGINX,
     "returns to the one before": STOCK_NGINX,
     "[A stock nginx keeps working]": STOCK_NGINX,
-    "destroys nothing that it did not write": (
-        "up running_project_is_adopted_and_moves_with_its_data[ubuntu-rhel-swarm]"
-    ),
+    "destroys nothing that it did not write": TAKE_OVER,
     "starts no service without": EMERGENCIES,
     "shows where the data is": EMERGENCIES,
     "[empties a host]": EMERGENCIES,
@@ -107,7 +106,7 @@ PROMISES = {
     ),
     "`up` loses no data": (
         "up project_starts_in_order_and_updates_only_what_changed[26-swarm]",
-        "up running_project_is_adopted_and_moves_with_its_data[ubuntu-rhel-swarm]",
+        TAKE_OVER,
     ),
     "a rollback, a drain and a fail-over leave one database, with its rows": (EMERGENCIES,),
     "a removed network stays removed": (

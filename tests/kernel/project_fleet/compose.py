@@ -23,7 +23,9 @@ OPTIONS = {
 
 
 def run_compose(engine, folder, words, environment):
-    options, (verb, *rest) = parse_options(words, "--project-name=|-p= --file=|-f= --env-file= --ansi=")
+    options, (verb, *rest) = parse_options(
+        words, "--project-name=|-p= --file=|-f= --env-file= --ansi= --dry-run"
+    )
     if verb not in OPTIONS:
         raise NotImplementedError(words)
     if verb == "version":
@@ -32,6 +34,7 @@ def run_compose(engine, folder, words, environment):
     files = ProjectFiles(
         engine.locate, folder, environment, name=name, files=options.get("file", ()), env_file=env_file
     )
+    is_dry_run = "dry-run" in options
     options, names = parse_options(rest, OPTIONS[verb])
     names, command = (names[:1], names[1:]) if verb == "run" else (names, [])
     if files.files or verb not in ("start", "restart", "stop"):
@@ -43,6 +46,9 @@ def run_compose(engine, folder, words, environment):
     if unknown := [name for name in names if name not in model["services"]]:
         raise DockerError(f"no such service: {unknown[0]}")
     compose = Compose(engine, files.folder, model, names or list(model["services"]), options)
+    compose.files = tuple(files.files)
+    if is_dry_run:
+        return {"up": compose.foresee_up}[verb]()
     return (compose.run(command, environment) if verb == "run" else getattr(compose, verb)()) or ""
 
 
@@ -73,6 +79,14 @@ class Compose:
             self._converge_service(name)
         if "no-start" not in self.options:
             self._start_services(order)
+
+    def foresee_up(self):
+        for name in (order := self._sort_services()):
+            self._require_image(name)
+        present = (container for name in order for container in self._list_containers(name))
+        return "".join(
+            f" DRY-RUN MODE -  Container {c.name}  Recreate\n" for c in present if self._must_recreate(c)
+        )
 
     def start(self):
         if not any(map(self._list_containers, order := self._sort_services())):
@@ -175,6 +189,7 @@ class Compose:
             is_one_off=is_one_off,
             mounts=mounts,
             own_volumes=own_volumes,
+            files=self.files,
             networks=[*endpoints],
             endpoints=endpoints,
         )

@@ -73,6 +73,8 @@ class Container:
     replaces: str = ""
     """The ID of its predecessor, with which its name begins until it ``is_renamed``."""
     is_renamed: bool = True
+    files: tuple[str, ...] = ()
+    """The Compose files that it comes from."""
 
     @property
     def name(self):
@@ -139,6 +141,7 @@ class Container:
             "config-hash": hash_config(self.config),
             "project.working_dir": self.folder,
             **({"replace": self.replaces} if self.replaces else {}),
+            "project.config_files": ",".join(self.files),
         }
         return self.config.get("labels", {}) | {LABEL + key: value for key, value in own.items()}
 

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 NETWORK, ALIAS, ADDRESS, PIN, MAC, NAME = "network", "alias", "address", "pin", "mac", "name"
 PORT, MOUNT, DATA, RESTART, LIMIT = "port", "mount", "data", "restart", "limit"
-IMAGE, COMMAND, VARIABLE = "image", "command", "variable"
+IMAGE, COMMAND, VARIABLE, LABEL = "image", "command", "variable", "label"
 """The aspects of a container. A mount is `DATA` if it is writable, or should be."""
 MISSING, SURPLUS, CHANGED, DEAD = "missing", "surplus", "changed", "dead"
 """The container lacks something; has something that a new one would lack; has it in another form; or has it
@@ -40,6 +40,9 @@ PHRASES = {
     (VARIABLE, MISSING): "lacks the variable {subject}",
     (VARIABLE, SURPLUS): "also has the variable {subject}",
     (VARIABLE, CHANGED): "has another value of {subject}",
+    (LABEL, MISSING): "lacks the label {subject}",
+    (LABEL, SURPLUS): "also has the label {subject}",
+    (LABEL, CHANGED): "has another value of the label {subject}",
 }
 
 
@@ -81,6 +84,7 @@ def compare_container(real: RealContainer, wanted: Shape) -> list[Difference]:
         found += _compare_mounts(real, wanted)
         found += _compare_program(real, wanted)
         found += _compare_variables(real, wanted)
+        found += _compare_labels(real, wanted)
     return sorted(found, key=lambda difference: not difference.breaks)
 
 
@@ -180,6 +184,17 @@ def _compare_program(real: RealContainer, wanted: Shape) -> Iterator[Difference]
         yield Difference(COMMAND, CHANGED, "entrypoint")
     if command != real.shape["command"]:
         yield Difference(COMMAND, CHANGED, "command")
+
+
+def _compare_labels(real: RealContainer, wanted: Shape) -> Iterator[Difference]:
+    if "labels" not in wanted:
+        return
+    present, written = real.shape["labels"], wanted["labels"]
+    values = {**real.defaults["labels"], **written}
+    for name in sorted(name for name in {*present, *written} if present.get(name) != values.get(name)):
+        yield Difference(
+            LABEL, MISSING if name not in present else CHANGED if name in written else SURPLUS, name
+        )
 
 
 def _compare_variables(real: RealContainer, wanted: Shape) -> Iterator[Difference]:

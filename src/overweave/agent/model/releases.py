@@ -18,7 +18,13 @@ UP, ROLLBACK, DRAIN, UNDRAIN, FAIL_OVER, UNDO = "up", "rollback", "drain", "undr
 """The kinds of change."""
 
 
-class Version(TypedDict):
+class AdoptedVersion(TypedDict, total=False):
+    """``adopted`` has the IDs of the containers that plain Compose had started, if a version is theirs."""
+
+    adopted: list[str]
+
+
+class Version(AdoptedVersion):
     """What a service has run with.
 
     - ``snapshot``: the number under which its hosts have saved their files.
@@ -159,7 +165,7 @@ def describe_change(before: Version | None, after: Version | None) -> str:
         return "new" if after else "removed" if before else ""
     differences = {
         "image": before["images"] != after["images"],
-        "settings": before["settings"] != after["settings"],
+        "adopted" if "adopted" in before else "settings": before["settings"] != after["settings"],
         "files": before["files"] != after["files"],
     }
     return ", ".join(word for word, differs in differences.items() if differs)

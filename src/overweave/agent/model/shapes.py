@@ -52,7 +52,7 @@ class Shape(TypedDict, total=False):
     - ``restart``, ``limits``: what `docker update` can change.
     - ``entrypoint``, ``command``: None leaves it to the image.
 
-    The last three fields may hold secrets, and never leave the host's memory.
+    The last four fields may hold secrets, and never leave the host's memory.
     """
 
     digest: str
@@ -68,6 +68,7 @@ class Shape(TypedDict, total=False):
     entrypoint: list[str] | None
     command: list[str] | None
     variables: dict[str, str]
+    labels: dict[str, str]
 
 
 class RealContainer(NamedTuple):
@@ -110,14 +111,14 @@ def read_container(container: Any, image: Any = None) -> RealContainer:
         name=name,
         networks={network: _read_endpoint(endpoint) for network, endpoint in endpoints.items()},
         ports=sorted(
-            _format_port(binding.get("HostIp"), binding.get("HostPort"), target)
+            format_port(binding.get("HostIp"), binding.get("HostPort"), target)
             for target, bindings in (settings.get("PortBindings") or {}).items()
             for binding in bindings or ()
         ),
         mounts=dict(_read_real_mounts(container)),
         restart=_format_restart_policy(settings.get("RestartPolicy") or {}),
         limits={option: str(settings[key]) for key, option in LIMITS.items() if settings.get(key)},
-        image=_shorten_image_name(config["Image"]),
+        image=shorten_image_name(config["Image"]),
     )
     shape.update(_read_program(config))
     parts = [labels.get(COMPOSE_LABEL + key, "") for key in ("project", "service", "container-number")]
@@ -163,16 +164,17 @@ def _read_real_mounts(container: Any) -> Iterator[tuple[str, Mount]]:
 
 
 def _read_program(config: Any) -> Shape:
-    """Return the command and the variables in the settings of a container or an image."""
+    """Return the command, the variables and the labels in the settings of a container or an image."""
     assignments = (line.partition("=") for line in config.get("Env") or ())
     return Shape(
         entrypoint=config.get("Entrypoint") or [],
         command=config.get("Cmd") or [],
         variables={name: value for name, is_set, value in assignments if is_set},
+        labels={k: v for k, v in (config.get("Labels") or {}).items() if not k.startswith(COMPOSE_LABEL)},
     )
 
 
-def _format_port(address: str | None, published: object, target: str) -> str:
+def format_port(address: str | None, published: object, target: str) -> str:
     host_port = str(published or "").lstrip("0")
     if address and address != ANY_ADDRESS:
         return f"[{address}]:{host_port}:{target}" if ":" in address else f"{address}:{host_port}:{target}"
@@ -184,7 +186,7 @@ def _format_restart_policy(policy: Mapping[str, Any]) -> str:
     return f"{name}:{count}" if count else name
 
 
-def _shorten_image_name(name: str) -> str:
+def shorten_image_name(name: str) -> str:
     for prefix in ("docker.io/", "library/"):
         name = name[len(prefix) :] if name.startswith(prefix) else name
     return name[: -len(":latest")] if name.endswith(":latest") else name
@@ -200,12 +202,12 @@ def read_definition(model: Any, service: str) -> Shape:
     shape = Shape(
         name=body.get("container_name") or "",
         ports=sorted(
-            _format_port(p.get("host_ip"), p.get("published"), f"{p['target']}/{p.get('protocol') or 'tcp'}")
+            format_port(p.get("host_ip"), p.get("published"), f"{p['target']}/{p.get('protocol') or 'tcp'}")
             for p in body.get("ports") or ()
         ),
         mounts=dict(_read_defined_mounts(body, resources)),
         borrows_mounts=bool(body.get("volumes_from")),
-        image=_shorten_image_name(body.get("image") or f"{model['name']}-{service}"),
+        image=shorten_image_name(body.get("image") or f"{model['name']}-{service}"),
         entrypoint=body.get("entrypoint"),
         command=body.get("command"),
         variables={name: str(value) for name, value in variables.items() if value is not None},

@@ -14,6 +14,12 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.addresses.holders import hold_addresses, remove_holders
 from overweave.agent.addresses.requests import forget_addresses, survey_addresses, write_addresses
+from overweave.agent.adoption.requests import (
+    foresee_recreations,
+    inspect_containers,
+    read_host_files,
+    save_adopted_files,
+)
 from overweave.agent.data.archives import receive_archive, send_archive
 from overweave.agent.data.disks import forget_disk
 from overweave.agent.data.holes import fetch_sparse_files, serve_sparse_files
@@ -108,6 +114,9 @@ UNLOCKED: tuple[Any, ...] = (
     read_snapshot,
     inspect_releases,
     resolve_files,
+    inspect_containers,
+    read_host_files,
+    foresee_recreations,
     send_saved_files,
     send_container_files,
     receive_container_files,
@@ -152,6 +161,7 @@ WRITING: tuple[Any, ...] = (
     settle_updates,
     save_snapshot,
     receive_snapshot,
+    save_adopted_files,
     restore_backup,
     update_history,
     mark_host,

@@ -115,20 +115,26 @@ def digest_settings(settings: str, content: str) -> str:
     return hashlib.sha256((settings + content).encode()).hexdigest()
 
 
-def _describe_version(project: HostProject, service: str, images: Sequence[str]) -> HostVersion:
-    last, entries = project.record["started"][service], project.list_entries([service])
+def digest_mounted_files(project: HostProject, service: str, signatures: Mapping[str, str]) -> str:
+    """Return `Version.files` of a service, given the signatures of the project's files by their paths."""
     files = [
-        (target + path[len(source) :], entry.signature)
+        (target + path[len(source) :], signature)
         for target, source in sorted(_list_bind_mounts(project, [service]).items())
-        for path, entry in sorted(project.manifest.items())
+        for path, signature in sorted(signatures.items())
         if is_within(path, source)
     ]
+    return hashlib.sha256(json.dumps(files).encode()).hexdigest()
+
+
+def _describe_version(project: HostProject, service: str, images: Sequence[str]) -> HostVersion:
+    last, entries = project.record["started"][service], project.list_entries([service])
+    signatures = {path: entry.signature for path, entry in project.manifest.items()}
     contents = {image: inspect_image(project, image).content for image in images}
     if entries:
         contents[""] = inspect_container_image(project, entries[0]).content
     return {
         "settings": digest_settings(last["settings"], last["content"]),
-        "files": hashlib.sha256(json.dumps(files).encode()).hexdigest(),
+        "files": digest_mounted_files(project, service, signatures),
         "has_ended": {entry["State"] for entry in entries} == {"exited"},
         "images": contents,
     }

@@ -19,6 +19,8 @@ from overweave.cli.execution.runner import start_run
 from overweave.cli.execution.saved_inventory import has_inventory, offer_inventory
 from overweave.cli.execution.session import Progress, load_task_fleet
 from overweave.core.protocols import Activity
+from overweave.inventory.compose.text import ComposeError
+from overweave.inventory.compose.variables import UnsetVariable
 from overweave.projects.change.kinds import UpRequest, for_up
 from overweave.projects.change.model import Checkout, Instructions
 
@@ -43,6 +45,10 @@ UP_REQUEST = UpRequest()
         "no-deps": "leave out the services that the named ones need",
         "force-recreate": "replace the containers of the named services, or of all, even if nothing has "
         "changed",
+        "fetch-files": "only copy the files from which plain Compose has started the project, such as its "
+        ".env, from the hosts into your folder; none of yours is overwritten",
+        "drop-settings": "take over a running project although it loses ports, variables or mounts that your "
+        "files lack",
         "keep-releases": "how many releases the hosts keep from now on (at first: 3)",
         "profile": "also start the services of this profile; repeat the option for more",
         "pull": "pull all images again, unless their `pull_policy` forbids it, and build on the newest bases",
@@ -65,6 +71,7 @@ def up(
     instructions: Instructions = INSTRUCTIONS,
     request: UpRequest = UP_REQUEST,
     save_inventory: bool = False,
+    fetch_files: bool = False,
 ) -> None:
     """
     Run a Compose project across the hosts.
@@ -82,7 +89,18 @@ def up(
     wanted = load_task_fleet(c, options.inventory, progress)
     progress("", Activity("reading the Compose files"))
     sources = choose_sources(wanted, Selection(compose, project, env_file, profile))
-    change = for_up(wanted, sources, request, instructions, replaces_network=options.replace_network)
+    if fetch_files:
+        # Imported late: a project needs it once.
+        from overweave.cli.execution.host_files import fetch_host_files
+
+        fetch_host_files(c, options, progress, sources)
+        return
+    try:
+        change = for_up(wanted, sources, request, instructions, replaces_network=options.replace_network)
+    except ComposeError as e:
+        if isinstance(e, UnsetVariable) or isinstance(e.__cause__, FileNotFoundError):
+            e.hint += "\n  -> if it runs on a host, `overweave up --fetch-files` copies its files from there"
+        raise
     checkouts = [found for found in change.projects if isinstance(found, Checkout)]
     with start_run(c, options, progress, imports=["overweave.projects.change.run"]) as run:
         run.note_projects(tuple(found.bundle.summary for found in checkouts))

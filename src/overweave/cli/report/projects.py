@@ -14,7 +14,7 @@ from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line, to_safe_text
 from overweave.core.wording import format_count, join_first_items
 from overweave.projects.planning.outcomes import FILE_STATES, UNCHANGED, Outcomes
-from overweave.projects.planning.starts import NEW_HERE
+from overweave.projects.planning.starts import ADOPTED, NEW_HERE
 from overweave.projects.planning.strategy import find_obstacle
 from overweave.projects.survey.facts import States, find_differing_replicas, find_placement
 
@@ -176,6 +176,7 @@ def _render_notes(project: ProjectPlan, *, explains: bool = False) -> list[Rende
     if project.changes and any(state.containers for state in project.states.values()):
         lines += render_outcomes({project.name: project.outcomes}, "to be ")
         lines += _render_reasons(project) if explains else ()
+    lines += _render_adoption(project)
     lines += _render_strategies(project)
     if moved := project.images.moved_tags:
         by_hosts = group_by_key((tuple(hosts), image) for image, hosts in moved.items())
@@ -199,10 +200,15 @@ def render_outcomes(outcomes: Mapping[str, Outcomes], tense: str = "") -> Iterat
 
 def _render_reasons(project: ProjectPlan) -> Iterator[RenderableType]:
     pairs = dict.fromkeys(
-        (reason, name) for (name, _), reason in project.reasons.items() if reason != NEW_HERE
+        (reason, name) for (name, _), reason in project.reasons.items() if reason not in (NEW_HERE, ADOPTED)
     )
     for reason, names in group_by_key(pairs).items():
         yield _render_list(f"  because {'each of ' if names[1:] else ''}{', '.join(names)} {reason}", "dim")
+
+
+def _render_adoption(project: ProjectPlan) -> Iterator[RenderableType]:
+    if project.adoption:
+        yield from (_render_list(f"  {line}") for line in project.adoption.describe())
 
 
 def _describe_group(names: Sequence[str], why: str) -> str:
@@ -253,6 +259,7 @@ def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
             "changed_variables": project.variables,
             "changed_secrets": project.attachments,
             "last_deployed": project.last_deployed,
+            "adoption": project.adoption and project.adoption.to_json(),
         }
         for project in projects
     ]

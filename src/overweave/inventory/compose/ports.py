@@ -41,19 +41,25 @@ def list_port_ranges(service: Mapping[str, Any]) -> Iterator[Ports]:
     return (entry.ports for entry in _list_published(service) if entry.takes_any)
 
 
+def split_port_entry(entry: object) -> tuple[str, str, str, str]:
+    """Return the host's address, its ports, the container's ports and the protocol of an entry."""
+    if isinstance(entry, dict):
+        address, published, target, protocol = (
+            str(entry.get(key) or "") for key in ("host_ip", "published", "target", "protocol")
+        )
+    else:
+        mapping, _, protocol = str(entry).partition("/")
+        address, published, target = ("", "", *mapping.rsplit(":", 2))[-3:]
+    return address.strip("[]"), published, target, protocol.lower() or "tcp"
+
+
 def _list_published(service: Mapping[str, Any]) -> Iterator[_Published]:
     """Yield the entries that name ports of the host. Compose judges what is malformed."""
     if service.get("network_mode") == "host":
         return
     for entry in require_list(service.get("ports"), "ports"):
-        if isinstance(entry, dict):
-            address, published, target, protocol = (
-                str(entry.get(key) or "") for key in ("host_ip", "published", "target", "protocol")
-            )
-        else:
-            mapping, _, protocol = str(entry).partition("/")
-            address, published, target = ("", "", *mapping.rsplit(":", 2))[-3:]
+        address, published, target, protocol = split_port_entry(entry)
         if match := RANGE.fullmatch(published):
             first, last = int(match[1]), int(match[2] or match[1])
-            ports = Ports(address.strip("[]"), first, last, protocol.lower() or "tcp")
+            ports = Ports(address, first, last, protocol)
             yield _Published(ports, takes_any=first < last and "-" not in target)

@@ -80,8 +80,13 @@ def read_project_file(path: Path, *, any_bytes: bool = False) -> str:
 
 def read_document(path: Path) -> dict[str, Any]:
     """Parse a Compose file, without interpolation. Raises `ComposeError`."""
+    return parse_document(read_project_file(path), path)
+
+
+def parse_document(text: str, path: Path) -> dict[str, Any]:
+    """Do what `read_document` does, given the file's text."""
     try:
-        node = compose_yaml(read_project_file(path), _LocatingConverter.noun)
+        node = compose_yaml(text, _LocatingConverter.noun)
         document = _LocatingConverter(path).convert(node, 0) if node else {}
     except InventoryError as e:
         raise _adapt_error(path, e) from e

@@ -61,6 +61,19 @@ def read_variables(env_files: Iterable[Path], environment: Variables) -> Variabl
     return variables
 
 
+def read_service_variables(path: Path, project: Variables) -> dict[str, str | None]:
+    """Return the variables of a service's env file, whose values may use the ``project``'s. One without a
+    value is passed on. Raises `ComposeError`."""
+    values: dict[str, str | None] = {}
+    known = dict(project)
+    for match, where in iter_assignments(path):
+        name = match["name"]
+        values[name] = value = None if match.lastgroup == "name" else _parse_value(match, known, where)
+        if value is not None and name not in project:
+            known[name] = value
+    return values
+
+
 def read_raw_variables(path: Path) -> dict[str, str | None]:
     """Return the variables of an env file with ``format: raw``. One without a value is passed on."""
     lines = (line.lstrip() for line in read_project_file(path, any_bytes=True).split("\n"))

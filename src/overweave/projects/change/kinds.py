@@ -49,6 +49,7 @@ class UpRequest(NamedTuple):
     no_build: bool = False
     build_on: Sequence[str] = ()
     keep_releases: int = 0
+    drop_settings: bool = False
 
 
 class Survey(NamedTuple):
@@ -123,6 +124,7 @@ def _read_checkouts(fleet: Fleet, sources: Sequence[ComposeSource], request: UpR
             reading,
             replace(bundle, fleet_socket=source.fleet_socket, socket_option=socket_users.get(bundle.name)),
             forced=named.get(bundle.name, [*bundle.services]) if request.force_recreate else (),
+            drops_settings=request.drop_settings,
         )
         for source, bundle in read
         if bundle.services

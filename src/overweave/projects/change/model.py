@@ -38,12 +38,14 @@ class Instructions(NamedTuple):
 
 @frozen
 class Checkout:
-    """A project as the user's files have it. The ``forced`` services are recreated in any case."""
+    """A project as the user's files have it. The ``forced`` services are recreated in any case. If it
+    ``drops_settings``, the containers that it adopts may lose what these files lack."""
 
     source: ComposeSource
     reading: Reading
     bundle: Bundle = field(repr=False)
     forced: Collection[str] = ()
+    drops_settings: bool = False
 
     @property
     def name(self) -> str:

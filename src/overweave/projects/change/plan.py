@@ -7,6 +7,7 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field, replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.health import name_service
 from overweave.core.errors import Refused, collect_refusals, raise_refusals
@@ -37,6 +38,7 @@ from overweave.projects.planning.packing import Packer, list_guests
 from overweave.projects.planning.placement import Wishes
 from overweave.projects.planning.plan import ProjectPlan, plan_project
 from overweave.projects.planning.proxies import give_fleet_socket, require_fleet_socket
+from overweave.projects.planning.starts import awaits_adoption
 from overweave.projects.planning.strategy import parse_watch_option
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.compose_program import (
@@ -66,15 +68,19 @@ from .model import Change, Checkout, Kept
 from .questions import compare_shipments, inspect_hosts, resolve_guests
 from .sources import read_checkout, read_kept
 
+if TYPE_CHECKING:
+    from overweave.projects.adoption.model import Adoption
+
 
 @frozen
 class Order:
     """A project, and what the planner is to do with it. It ``is_second`` if the user has given it a name of
-    its own, so that it may look like another."""
+    its own, so that it may look like another. For ``drops_settings``, see `Checkout`."""
 
     bundle: Bundle = field(repr=False)
     intent: Intent
     is_second: bool = False
+    drops_settings: bool = False
 
 
 @frozen
@@ -164,9 +170,8 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> tuple
         name = project.name
         intent = replace(common, wishes=wishes[name], typed=typed[name].keys(), choices=choices[name])
         if isinstance(project, Checkout):
-            orders.append(
-                Order(bundle, replace(intent, forced=project.forced), project.source.is_named_by_user)
-            )
+            intent = replace(intent, forced=project.forced)
+            orders.append(Order(bundle, intent, project.source.is_named_by_user, project.drops_settings))
         else:
             orders.append(Order(bundle, _aim_at_release(intent, project, bundle)))
     return change, orders
@@ -208,6 +213,7 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
         drop_started_program(session.hosts[host])
     decided, unheard_of, refusals = [], list[str](), list[Refused]()
     translations: list[Step] = []
+    adoptions: dict[str, Adoption | None] = {}
     addresses = {host.name: host.access.address for host in session.wanted.hosts}
     for order in orders:
         others = [other for other in orders if other is not order]
@@ -222,6 +228,9 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
         if not any(state.containers or state.record["placement"]["serial"] for state in states.values()):
             around = replace(around, namesake=_find_namesake(session, order, states, neighbours))
             unheard_of += _list_unanswered(order.bundle, order.intent.choices)
+        adoptions[bundle.name] = adoption = _examine_adoption(session, order, states)
+        if adoption and not order.drops_settings:
+            refusals += adoption.list_refusals(order.intent.choices)
         with collect_refusals(refusals):
             decided.append(_decide_order(session, replace(order, bundle=bundle), states, around))
     raise_refusals(refusals)
@@ -231,7 +240,7 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
     for decisions in decided:
         with collect_refusals(refusals):
             name = decisions.bundle.name
-            projects.append(_plan_steps(session, decisions, convoys[name], landings[name]))
+            projects.append(_plan_steps(session, decisions, convoys[name], landings[name], adoptions[name]))
     refusals += find_double_claims(claim for d in decided for claim in list_claims(d.bundle, d.hosts))
     with collect_refusals(refusals):
         packages = _plan_packages(compose, decided, installs=session.wanted.install_docker)
@@ -253,6 +262,16 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
     )
 
 
+def _examine_adoption(session: Session, order: Order, states: States) -> Adoption | None:
+    pairs = ((state, name) for state in states.values() for name in order.bundle.services)
+    if order.intent.target or not any(awaits_adoption(state, name) for state, name in pairs):
+        return None
+    # Imported late: a project is adopted once.
+    from overweave.projects.adoption.examine import examine_adoption
+
+    return examine_adoption(session, order.bundle, states, order.intent)
+
+
 def _decide_order(session: Session, order: Order, states: States, around: Surroundings) -> Decisions:
     bundle = give_fleet_socket(order.bundle, find_placement(states)["fleet_socket"])
     if bundle.fleet_socket:
@@ -264,21 +283,28 @@ def _decide_order(session: Session, order: Order, states: States, around: Surrou
 
 
 def _plan_steps(
-    session: Session, decisions: Decisions, convoy: Convoy, landings: Mapping[Move, Landing]
+    session: Session,
+    decisions: Decisions,
+    convoy: Convoy,
+    landings: Mapping[Move, Landing],
+    adoption: Adoption | None,
 ) -> ProjectPlan:
     bundle, states = decisions.bundle, decisions.states
     packer = Packer(decisions, resolve_guests(session, bundle, list_guests(decisions)))
+    files = compare_shipments(session, bundle, states, packer.shipments)
+    if adoption:
+        from overweave.projects.adoption.examine import foresee_adoption
+
+        adoption = foresee_adoption(session, adoption, packer, files)
     try:
-        project = plan_project(
-            packer, compare_shipments(session, bundle, states, packer.shipments), convoy, landings
-        )
+        project = plan_project(packer, files, convoy, landings, adoption)
     except ImagesMissing as e:
         # Only now is it known which services start. No registry is asked for the images of the others.
         if {*e.services} <= {*decisions.intent.restored}:
             raise
         intent = replace(decisions.intent, restored={*decisions.intent.restored, *e.services})
         return _plan_steps(
-            session, decide_project(bundle, states, intent, decisions.around), convoy, landings
+            session, decide_project(bundle, states, intent, decisions.around), convoy, landings, adoption
         )
     for image, archive in require_step_archives(project.preparation.steps).items():
         verify_archive(image, archive)

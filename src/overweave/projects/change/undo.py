@@ -10,6 +10,7 @@ from overweave.projects.planning.intent import Cause
 from overweave.projects.planning.plan import ProjectPlan
 from overweave.projects.releases.advice import advise_on_unfinished
 from overweave.projects.releases.history import Target, find_history, list_stateful
+from overweave.projects.releases.moves import list_former_hosts
 from overweave.projects.survey.facts import States, find_placement, list_service_ids
 
 from .model import Change, Instructions, Kept, Networks
@@ -27,6 +28,7 @@ def for_undo(failed: Change, project: ProjectPlan, states: States, arrived: Coll
     ``arrived`` services have started on the data that has moved."""
     name, before, history = project.name, project.states, find_history(states)
     has_run = any(state.has_record for state in before.values()) and not find_placement(before)["is_down"]
+    has_run = has_run or bool(project.adoption)
     has_begun = history["serial"] != find_history(before)["serial"]
     if not (has_run and has_begun and history["unfinished"]):
         return Undoing(None)
@@ -45,6 +47,7 @@ def for_undo(failed: Change, project: ProjectPlan, states: States, arrived: Coll
         *replaced.difference(project.moving),
         *find_history(before)["unfinished"],
     }
+    upgraded -= _list_adopted_with_same_image(history, states)
     if failed.cause.kind in (DRAIN, UNDRAIN):
         # A move changes no version. If a service has written on its new host, the data's rules keep it there.
         upgraded = set()
@@ -67,6 +70,18 @@ def _list_started_ids(states: States, service: str) -> set[str]:
     """Return the IDs of a service's containers, without those that were only created."""
     containers = (container for state in states.values() for container in state.list_containers(service))
     return {container.id for container in containers if container.state != "created"}
+
+
+def _list_adopted_with_same_image(history: History, states: States) -> set[str]:
+    """Return the services that still have the image which plain Compose ran, so that no newer version has had
+    their data."""
+    return {
+        name
+        for name, version in history["running"].items()
+        if "adopted" in version
+        and {c.image_content for state in states.values() for c in state.list_containers(name)}
+        <= {*version["images"][""]}
+    }
 
 
 def _advise(failed: Change, project: str, history: History, services: Collection[str]) -> str:
@@ -95,6 +110,8 @@ def _make_change(
         find_placement(project.states),
         project.bundle.services.keys(),
     )
+    if project.adoption:
+        former = former | {"services": list_former_hosts(project.states)}
     left = {*upgraded, *({*history["unfinished"]} - own)}
     versions = {name: found for name, found in history["running"].items() if name in former["services"]}
     if not versions.keys() & own - left:

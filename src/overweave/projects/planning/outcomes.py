@@ -11,7 +11,7 @@ from overweave.agent.model.shipping import CONTROL, KEEP, LEFT_OVER, REPLACE, SE
 from overweave.core.grouping import group_by_key
 from overweave.core.wording import format_count, format_time
 from overweave.projects.data.copies import describe_path
-from overweave.projects.reading.model import JOB_CONDITION, Bundle
+from overweave.projects.reading.model import ADOPTED_SETTINGS, JOB_CONDITION, Bundle
 from overweave.projects.survey.facts import States
 
 from .shipment import Shipment
@@ -96,6 +96,11 @@ def find_changed_variables(bundle: Bundle, states: States, is_left: Callable[[st
     for host, state in states.items():
         for name, last in state.record["started"].items():
             if name in bundle.services and "variables" in last and not is_left(name, host):
+                # The release before an adoption has the same values in other words.
+                if any(
+                    s.startswith(ADOPTED_SETTINGS) for s in (last["settings"], bundle.services[name].settings)
+                ):
+                    continue
                 names |= {key for key, _ in last["variables"].items() ^ bundle.digest_variables(name).items()}
     # A kept release has these in its variables, and the user's files seldom do.
     return sorted(names - {"COMPOSE_PROJECT_NAME", "COMPOSE_FILE", "COMPOSE_PROFILES"})

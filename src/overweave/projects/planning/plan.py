@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.model.placement import Deployment, Placement
 from overweave.agent.model.shipping import CONTROL, RECORD, find_affected
@@ -54,6 +54,9 @@ from .shipment import Shipment
 from .starts import ADOPTED, UNCONFIRMED, StartPlanner, Starts
 from .strategy import Strategy, describe_shifting_ports
 
+if TYPE_CHECKING:
+    from overweave.projects.adoption.model import Adoption
+
 
 @frozen
 class FileChanges:
@@ -90,6 +93,7 @@ class ProjectPlan:
     - ``demands``: the addresses that the services which start need.
     - ``reasons``: why each service starts on each host.
     - ``lost_hosts``: those that a service with data has left while they were away.
+    - ``adoption``: of the services that plain Compose has started.
     """
 
     bundle: Bundle = field(repr=False)
@@ -119,6 +123,7 @@ class ProjectPlan:
     changes_data: bool
     lost_hosts: Collection[str]
     outcomes: Outcomes
+    adoption: Adoption | None = field(default=None, repr=False)
 
     @property
     def name(self) -> str:
@@ -138,10 +143,11 @@ def plan_project(
     files: Mapping[str, FileChanges],
     convoy: Convoy,
     landings: Mapping[Move, Landing] | None = None,
+    adoption: Adoption | None = None,
 ) -> ProjectPlan:
     """Plan a project, given the hosts' answers to the packer's shipments. Raises `Refused` for what would
     keep a service from starting."""
-    return _ProjectPlanner(packer.decisions, packer, files, convoy, landings or {}).plan_project()
+    return _ProjectPlanner(packer.decisions, packer, files, convoy, landings or {}, adoption).plan_project()
 
 
 @dataclass
@@ -151,6 +157,7 @@ class _ProjectPlanner:
     files: Mapping[str, FileChanges]
     convoy: Convoy
     landings: Mapping[Move, Landing]
+    adoption: Adoption | None
 
     def plan_project(self) -> ProjectPlan:
         decided, starts = self.decided, self._starts
@@ -162,6 +169,7 @@ class _ProjectPlanner:
             decided,
             placement["services"].keys(),
             {name for name, _ in starts},
+            self.adoption.release if self.adoption else None,
             has_changes=bool(starts or early or late or decided.images.changed),
         )
         unusual = [
@@ -169,7 +177,10 @@ class _ProjectPlanner:
             for host, shipment in self.packer.shipments.items()
             for found in list_host_files(host, shipment, self.files[host].actions)
         ]
-        updated = {n for (n, host), why in starts.items() if states[host].runs(n) and why != UNCONFIRMED}
+        touched = {pair for pair, why in starts.items() if why != UNCONFIRMED}.difference(
+            self._starter.spared
+        )
+        updated = {name for name, host in touched if states[host].runs(name)}
         doubts = self._addresses.list_doubts(demands := self._starter.list_demands(starts))
         doubted = {doubt.network for doubt in doubts}
         checks = Stage("checks", tuple(self._plan_checks()))
@@ -182,6 +193,7 @@ class _ProjectPlanner:
             data_stages=self._moves.plan_stages(decided.stopping, self._exclude_services),
             rollout=make_plan(*self._plan_rollout(placement, [*early, *stops], late), end),
             is_joint=self.convoy.is_joint,
+            adoption=self.adoption,
             guesses=self._list_guesses(),
             notes=[
                 *self._list_notes(placement),
@@ -242,6 +254,7 @@ class _ProjectPlanner:
             deployed=self._deployed,
             old_compose=[host for host in decided.states if decided.around.has_old_compose(host)],
             addresses=self._addresses.scope,
+            spared=self.adoption.spared if self.adoption else (),
         )
 
     @cached_property

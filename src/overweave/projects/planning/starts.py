@@ -16,7 +16,7 @@ from overweave.projects.addresses.decisions import AddressScope
 from overweave.projects.addresses.promises import Demand
 from overweave.projects.data.plan import DataPlan
 from overweave.projects.images.plan import ImagePlan
-from overweave.projects.reading.model import HEALTH_CONDITION, JOB_CONDITION, Bundle
+from overweave.projects.reading.model import ADOPTED_SETTINGS, HEALTH_CONDITION, JOB_CONDITION, Bundle
 from overweave.projects.releases.history import find_history
 from overweave.projects.steps.services import (
     AwaitServices,
@@ -27,7 +27,7 @@ from overweave.projects.steps.services import (
     StartServices,
     list_container_ids,
 )
-from overweave.projects.survey.facts import States, find_placement
+from overweave.projects.survey.facts import HostState, States, find_placement
 from overweave.remote.steps import Stage, Step
 
 from .intent import Intent
@@ -42,10 +42,20 @@ Starts = Mapping[tuple[str, str], str]
 """The reason for each service and host on which Compose has to run."""
 
 
+def awaits_adoption(state: HostState, service: str) -> bool:
+    """Return whether a service has containers on a host that have not come from the user's files: plain
+    Compose has started them, or a rollback has returned to those."""
+    last = state.record["started"].get(service)
+    return bool(state.list_containers(service)) and (
+        not last or last["settings"].startswith(ADOPTED_SETTINGS)
+    )
+
+
 @dataclass
 class StartPlanner:
     """``removed`` has each host and service whose containers go before the starts. On the hosts with
-    ``old_compose``, Compose recreates a service when ``--no-deps`` comes or goes."""
+    ``old_compose``, Compose recreates a service when ``--no-deps`` comes or goes. The containers of each
+    service and host in ``spared`` are adopted as they are."""
 
     bundle: Bundle
     states: States
@@ -57,6 +67,7 @@ class StartPlanner:
     deployed: Deployment
     old_compose: Collection[str]
     addresses: AddressScope
+    spared: Collection[tuple[str, str]] = ()
 
     @cached_property
     def started(self) -> dict[str, dict[str, Started]]:
@@ -65,8 +76,28 @@ class StartPlanner:
             host: complete_started(
                 self.bundle, state, {n: self._list_followed_ids(n, host) for n in self._list_local(host)}
             )
+            | dict(self._list_untouched(host))
             for host, state in self.states.items()
         }
+
+    def _list_untouched(self, host: str) -> Iterator[tuple[str, Started]]:
+        """Yield the services that return to the release before their adoption, and still have its very
+        containers. Compose would replace them, since that release words their settings in its own way."""
+        state, versions = self.states[host], self.intent.target.versions if self.intent.target else {}
+        for name in versions.keys() & self._list_local(host):
+            present, service = {c.id for c in state.list_containers(name)}, self.bundle.services[name]
+            if present and present <= {*versions[name].get("adopted", ())}:
+                yield (
+                    name,
+                    Started(
+                        settings=service.settings,
+                        content=service.content,
+                        follows=self._list_followed_ids(name, host),
+                        is_ready=True,
+                        variables=self.bundle.digest_variables(name),
+                        inputs=state.inputs.get(name, ""),
+                    ),
+                )
 
     @cached_property
     def strategies(self) -> dict[str, Strategy]:
@@ -157,6 +188,8 @@ class StartPlanner:
         containers, image = state.list_containers(name), self.images.get_image(self.bundle, host, name)
         if not (last := self.started[host].get(name)):
             return ADOPTED if containers else NEW_HERE
+        if not self.intent.target and awaits_adoption(state, name):
+            return ADOPTED
         # A return leaves a service alone that the operator has stopped.
         must_run = not self.intent.target or name in find_history(self.states)["unfinished"]
         is_short = name not in self._jobs and sum(c.is_ready for c in containers) < service.replicas
@@ -296,6 +329,7 @@ class StartPlanner:
             no_deps=bool(no_deps),
             seconds=self.intent.seconds,
             addresses=self.addresses,
+            spared=self.states[host].list_running(name for name in names if (name, host) in self.spared),
         )
 
     def _rolls(self, name: str, host: str) -> bool:

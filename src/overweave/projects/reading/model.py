@@ -27,6 +27,8 @@ JOB_CONDITION, HEALTH_CONDITION = "service_completed_successfully", "service_hea
 ENV_FILE, OVERRIDE_FILE, GUARD_FILE = ".env", "compose.overweave.yaml", "compose.override.yml"
 RENAMED = {name: f"{name}.original" for name in (ENV_FILE, OVERRIDE_FILE, GUARD_FILE)}
 """On the hosts, these names are ours, and the copies of the user's files get others."""
+ADOPTED_FILE, ADOPTED_SETTINGS = "compose.adopted.yaml", "adopted:"
+"""The Compose file of the release before an adoption, and the start of its services' ``settings``."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -120,7 +122,9 @@ class UpdateConfig:
 class Service:
     """An active service. All paths are relative to the project, unless they are a host's own.
 
+    - ``body``: its entry in the loader's model.
     - ``inputs``: the files that Compose reads for it, and ``attached`` those of its secrets and configs.
+    - ``attachment_targets``: the file of each of those, by its path in a container; "" if it is inline.
     - ``variables``: those that its environment needs, and ``environment`` what its files write into that.
     - ``settings``, ``content``: see `Started`.
     - ``volume_images``: by target.
@@ -129,6 +133,7 @@ class Service:
     - ``calls_host``: it can reach its host's ports under a name. ``numbers`` are those in its settings.
     """
 
+    body: Mapping[str, Any]
     image: str
     platform: str
     pull_policy: PullPolicy
@@ -142,6 +147,7 @@ class Service:
     env_files: list[dict[str, Any]]
     inputs: Tree
     attached: Mapping[str, Tree]
+    attachment_targets: Mapping[str, str]
     variables: frozenset[str]
     environment: Mapping[str, object]
     has_build: bool

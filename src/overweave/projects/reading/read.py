@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -35,7 +36,7 @@ from .local_files import (
     open_digest_cache,
     relate_path,
 )
-from .model import Bundle
+from .model import ADOPTED_FILE, ADOPTED_SETTINGS, Bundle
 from .mounts import MountReader, list_mounts, resolve_inner_links
 from .selection import add_dependencies, find_named
 from .services import ATTACHMENTS, ServiceReader, list_seccomp_profiles
@@ -127,6 +128,8 @@ class _BundleReader:
         services = {
             str(name): reader.read_service(name, body) for name, body in self._model["services"].items()
         }
+        if self._found.files[0].name == ADOPTED_FILE:
+            services = {n: replace(s, settings=ADOPTED_SETTINGS + s.settings) for n, s in services.items()}
         policies = {name: read_pull_policy(name, body, self._builds) for name, body in built.items()}
         builds = build_reader.read_builds(policies, reader.read_attachments, is_asked_for=bool(self._builds))
         self._cache.save()

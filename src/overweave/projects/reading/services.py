@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -20,7 +21,7 @@ from overweave.inventory.compose.storage import (
     is_config_file,
     is_external_volume,
 )
-from overweave.inventory.compose.text import ComposeError, get_location, read_project_file
+from overweave.inventory.compose.text import ComposeError, Replacement, get_location, read_project_file
 from overweave.inventory.compose.variables import (
     IS_COMPLETE,
     find_variable_names,
@@ -106,6 +107,7 @@ class ServiceReader:
         # The addresses and ports of others can stand anywhere in these.
         text = str([_list_outward_settings(body), environment.values, values])
         return Service(
+            body=body,
             image=images.own,
             platform=str(body.get("platform") or ""),
             pull_policy=read_pull_policy(name, body, self.builds),
@@ -119,6 +121,7 @@ class ServiceReader:
             env_files=[entry | {"path": relate_path(path, self.folder)} for path, entry in env_files.items()],
             inputs=inputs,
             attached=attached,
+            attachment_targets=dict(self._list_attachment_targets(body)),
             variables=frozenset(variables),
             environment=environment.values,
             has_build=bool(body.get("build")),
@@ -173,6 +176,18 @@ class ServiceReader:
         return {
             str(other): needed for other, needed in find_dependencies(body).items() if other in self.active
         }
+
+    def _list_attachment_targets(self, body: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+        for section, folder in zip(ATTACHMENTS, ("/run/secrets", "/"), strict=True):
+            for definition in body["definitions"]:
+                listed = definition.body.get(section)
+                listed = listed.value if isinstance(listed, Replacement) else listed
+                for entry in require_list(listed, section):
+                    settings = entry if isinstance(entry, dict) else {"source": entry}
+                    if (key := str(settings.get("source"))) in (body.get(section) or ()):
+                        target = posixpath.join(folder, str(settings.get("target") or key))
+                        file = (self.model[section].get(key) or {}).get("file") or ""
+                        yield posixpath.normpath(target), relate_path(file, self.folder)
 
     def _list_external_volumes(self, mounts: Iterable[Mount]) -> tuple[str, ...]:
         return tuple(

@@ -30,6 +30,7 @@ class ProjectVariables:
 
     def __init__(self, env_files: Sequence[Path], folder: Path, shell: Mapping[str, str]) -> None:
         self._shell, self._own_folder = shell, f"{RELATIVE_MARK}{folder}"
+        self.env_files = env_files
         own = {IS_COMPLETE: "", "HOME": "~", "PWD": self._own_folder}
         self.values = read_variables(env_files, {**shell, **own})
         self.common: set[str] = set()

@@ -100,6 +100,17 @@ def add_release(history: History, running: dict[str, Version], author: Author) -
     return history | {"running": running, "releases": _prune_releases(history), "has_returned": False}
 
 
+def add_adopted_versions(history: History, versions: dict[str, Version], author: Author) -> History:
+    """Return the history with the versions that plain Compose has started. Services that an earlier run has
+    left out have run beside all its releases."""
+    if not history["running"] or versions.keys() & history["running"].keys():
+        return add_release(history, history["running"] | versions, author)
+    history = deepcopy(history)
+    for release in history["releases"]:
+        release["versions"] = versions | release["versions"]
+    return history | {"running": history["running"] | versions}
+
+
 def _append_release(
     history: History, versions: dict[str, Version], changes: dict[str, str], author: Author
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from overweave.core.grouping import group_by_key
 from overweave.projects.survey.facts import States, find_placement
 
 from .history import find_history, get_attempt
@@ -20,6 +21,13 @@ def find_former_hosts(states: States, *, has_started: bool) -> dict[str, list[st
         if is_on_its_way and _may_have_started(states, name, added) == has_started:
             found[name] = former
     return found
+
+
+def list_former_hosts(states: States) -> dict[str, list[str]]:
+    """Return the hosts of each service before a change. One that is not placed yet has those of its
+    containers."""
+    pairs = dict.fromkeys((c.service, host) for host, state in states.items() for c in state.containers)
+    return group_by_key(pairs) | find_placement(states)["services"]
 
 
 def _may_have_started(states: States, service: str, hosts: Collection[str]) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.releases import Attempt, collect_image_contents, compare_versions
 from overweave.projects.data.rules import Answer
@@ -16,20 +17,31 @@ from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
 
 from .history import Author, Target, find_history, is_whole
+from .moves import list_former_hosts
 from .steps import AddRelease, BeginRelease, EndRelease, RecordReturn, Subjects
+
+if TYPE_CHECKING:
+    from overweave.projects.adoption.release import AdoptedRelease
 
 WHY = "a rollback needs it"
 
 
-def _make_beginning(project: RemoteProject, states: States, attempts: Mapping[str, Attempt]) -> BeginRelease:
+def _make_beginning(
+    project: RemoteProject,
+    states: States,
+    attempts: Mapping[str, Attempt],
+    adopted: AdoptedRelease | None = None,
+) -> BeginRelease:
     unrecorded = None
     if not find_history(states)["running"] and is_whole(states):
         built = {name for state in states.values() for name in state.record["built"]}
         unrecorded = Subjects(find_placement(states)["services"], names=sorted(built))
     last = find_last_deployment(states)
     deployer = Author(last["time"], last["who"]) if last else Author(0, "")
-    holders = [name for name, state in states.items() if state.has_record]
-    return BeginRelease(next(iter(holders or states)), WHY, project, holders, attempts, unrecorded, deployer)
+    holders = [name for name, state in states.items() if state.has_record or state.containers]
+    return BeginRelease(
+        next(iter(holders or states)), WHY, project, holders, attempts, unrecorded, deployer, adopted
+    )
 
 
 def plan_first_release(project: RemoteProject, states: States) -> Stage:
@@ -39,10 +51,15 @@ def plan_first_release(project: RemoteProject, states: States) -> Stage:
 
 
 def plan_release_stages(
-    decided: Decisions, placed: Collection[str], starting: Collection[str], *, has_changes: bool
+    decided: Decisions,
+    placed: Collection[str],
+    starting: Collection[str],
+    adopted: AdoptedRelease | None,
+    *,
+    has_changes: bool,
 ) -> tuple[Stage, Stage]:
     """Return the stages before a run's first change and after its last. The run starts the ``starting``
-    services, and afterwards the ``placed`` ones exist."""
+    services, and afterwards the ``placed`` ones exist. ``adopted`` is what plain Compose has run."""
     history, former = find_history(decided.states), find_placement(decided.states)["services"]
     moving = {
         name
@@ -53,8 +70,8 @@ def plan_release_stages(
     if not (has_changes or _is_history_outdated(decided, placed)):
         return Stage("former release", ()), Stage("release", ())
     attempts = {name: _make_attempt(decided, name) for name in sorted({*starting, *moving})}
-    begin = _make_beginning(decided.bundle.remote, decided.states, attempts)
-    has_former = has_changes and (history["running"] or begin.unrecorded)
+    begin = _make_beginning(decided.bundle.remote, decided.states, attempts, adopted)
+    has_former = has_changes and (history["running"] or begin.unrecorded or adopted)
     return Stage("former release", (begin,) if has_former else ()), Stage(
         "release", (_make_end(decided, placed),)
     )
@@ -86,7 +103,7 @@ def _make_attempt(decided: Decisions, service: str) -> Attempt:
         release=cause.release,
         services=list(cause.services),
         answers=[answer.value for answer in relevant if answer in given],
-        former=find_placement(decided.states)["services"].get(service, []),
+        former=list_former_hosts(decided.states).get(service, []),
     )
 
 

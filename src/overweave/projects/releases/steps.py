@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.releases import (
     UNDO,
@@ -25,7 +26,13 @@ from overweave.projects.reading.git import describe_commit
 from overweave.projects.steps.base import ProjectStep
 from overweave.remote.steps.context import StepContext
 
-from .history import Author, Target, add_release, choose_newest, record_return
+from .history import Author, Target, add_adopted_versions, add_release, choose_newest, record_return
+
+if TYPE_CHECKING:
+    from overweave.projects.adoption.release import AdoptedRelease
+
+PLAIN_COMPOSE = "plain Compose"
+"""The author of the release before an adoption."""
 
 
 @frozen
@@ -115,12 +122,13 @@ class BeginRelease(ReleaseStep):
     """Keep the images that run, and note the ``attempts`` after which services may differ from their release.
 
     A project that has no history yet gets a first release of what runs: the ``unrecorded`` services, which
-    ``deployer`` has started.
+    ``deployer`` has started. What plain Compose has started is kept as the ``adopted`` release.
     """
 
     attempts: Mapping[str, Attempt]
     unrecorded: Subjects | None
     deployer: Author
+    adopted: AdoptedRelease | None = field(default=None, repr=False)
 
     def __str__(self) -> str:
         return f"keep the present release of {self.project.name}"
@@ -130,6 +138,9 @@ class BeginRelease(ReleaseStep):
         if self.unrecorded:
             running = self._take_snapshot(context, _choose_snapshot_number(history), self.unrecorded)
             history = add_release(history, running, self.deployer)
+        if self.adopted:
+            versions = self.adopted.save_snapshot(context, _choose_snapshot_number(history))
+            history = add_adopted_versions(history, versions, Author(self.adopted.time, PLAIN_COMPOSE))
         for name, attempt in self.attempts.items():
             if not (earlier := history["attempts"].get(name)):
                 history["attempts"][name] = attempt

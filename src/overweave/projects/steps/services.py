@@ -56,6 +56,7 @@ class StartServices(ServiceStep):
     - ``forced``: the services that are recreated in any case.
     - ``rollouts``: for those whose containers are replaced in steps.
     - ``data``: the keys of the data that is this host's from now on; ``named`` as in `DataPlan`.
+    - ``spared``: those of the running containers that are adopted as they are.
     """
 
     digests: Mapping[str, tuple[str, str, dict[str, str]]] = field(repr=False)
@@ -69,8 +70,15 @@ class StartServices(ServiceStep):
     no_deps: bool
     seconds: float
     addresses: AddressScope = field(repr=False)
+    spared: Collection[str] = ()
+
+    @property
+    def restarts(self) -> tuple[str, ...]:
+        return tuple(name for name in self.running if name not in self.spared)
 
     def __str__(self) -> str:
+        if self.running and not self.restarts:
+            return f"adopt {', '.join(self.services)}"
         seconds = max((order["monitor"] or 0 for order in self.rollouts), default=0)
         return f"{'update' if self.running else 'start'} {', '.join(self.services)}{_describe_watch(seconds)}"
 

@@ -1,0 +1,1 @@
+"""The hosts' part of taking over a project that plain Compose runs."""
