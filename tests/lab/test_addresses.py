@@ -113,7 +113,8 @@ def bed(tmp_path):
 
 @pytest.mark.parametrize("backend", ["swarm", "routed"])
 def test_stock_nginx_loses_no_request_in_updates_and_reaches_no_other_service(bed, backend):
-    (site := Site(bed, "site")).start(backend)
+    published = SITE.replace("    configs: [", '    ports: ["8080:80"]\n    configs: [')
+    (site := Site(bed, "site")).start(backend, published)
     proxy, admin = site.list_containers()["proxy@1"], site.read_address(2, "admin")
     with site.count_answers() as answers:
         site.write_versions(2, 2)
@@ -125,6 +126,14 @@ def test_stock_nginx_loses_no_request_in_updates_and_reaches_no_other_service(be
     assert answers.keys() == {"web-1", "web-2"}, answers
     assert (site.fetch_pages(), site.read_address(2, "admin")) == (["web-1", "admin-1"], admin)
     assert site.list_containers()["proxy@1"] == proxy
+
+    # All containers are healthy, and nginx calls a port that is closed.
+    site.write({"compose.yaml": published.replace(SERVERS, SERVERS.replace("8000", "8001"))})
+    site.write_versions(1, 1)
+    broken = site.up("--drain=1", "--timeout=10")
+    assert broken.status == 1, broken
+    assert f"no longer serves visitors: http://{bed.hosts[0].address}:8080/ answers 502" in broken.out
+    assert "`overweave rollback -p site` returns to release 1" in broken.out
 
 
 @pytest.mark.parametrize("backend", ["swarm", "routed"])

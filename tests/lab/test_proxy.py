@@ -177,7 +177,9 @@ def test_page_runs_and_traefik_follows_all_hosts_through_restarts(tmp_path):
 
         bed.do("host3", "systemctl kill -s STOP overweave-monitor")
         await_status(bed, "blog", 404)
-        assert ("socket.view", "error") in list_findings(bed.fab("check", "--json"))
+        checked = bed.fab("check", "--json")
+        assert {("socket.view", "error"), ("visits.answer", "error")} <= {*list_findings(checked)}
+        assert "no longer serves visitors: http://blog.example.com/ answers 404" in checked.out
         bed.fab("repair", "--yes").ok()
         await_status(bed, "blog", 200)
 

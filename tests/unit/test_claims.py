@@ -109,6 +109,7 @@ PROMISES = {
         TAKE_OVER,
     ),
     "a rollback, a drain and a fail-over leave one database, with its rows": (EMERGENCIES,),
+    "a change that breaks a site fails": (STOCK_NGINX,),
     "a removed network stays removed": (
         RETURNING_HOST,
         "swarm_return removed_host_returns_as_printed_and_revives_no_network[leader]",

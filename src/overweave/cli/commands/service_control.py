@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from invoke.exceptions import Exit
+from rich.console import Group
 from rich.text import Text
 
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
-from overweave.cli.execution.options import HOSTS, ROTATING, Options
+from overweave.cli.execution.options import HOSTS, ROTATING, Options, exit_unless
 from overweave.cli.execution.projects import PROJECT_HELP, UPDATE_HELP
 from overweave.cli.execution.runner import start_run
 from overweave.cli.execution.running_projects import (
@@ -28,19 +29,21 @@ from overweave.cli.execution.running_projects import (
     read_variable_options,
 )
 from overweave.cli.report import data as report_data
+from overweave.cli.report.findings_text import render_findings
 from overweave.cli.report.serialise import build_json_report
 from overweave.core.errors import UsageError
+from overweave.core.findings import Finding, Severity
 from overweave.core.grouping import group_by_key
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
 from overweave.projects.daily.checkout import warn_of_differences
 from overweave.projects.daily.console import run_one_off
-from overweave.projects.daily.control import plan_start, plan_stop
+from overweave.projects.daily.control import StartContainers, plan_start, plan_stop
 from overweave.projects.daily.file_copies import copy_into_containers, copy_out_of_container
 from overweave.projects.daily.one_offs import prepare_one_off
 from overweave.projects.survey.facts import States
-from overweave.remote.steps import Stage, make_plan
+from overweave.remote.steps import Plan, Stage, make_plan
 
 OPTIONS = ROTATING.plus("yes")
 LISTS = ["compose", "env_file", "service"]
@@ -55,7 +58,9 @@ def _control_services(
     services: list[str],
     plan_project: Callable[[Session, str, States, list[str]], Iterable[Stage]],
     outcome: str,
+    timeout: float | None = None,
 ) -> None:
+    """Plan and apply a task's stages. One that starts services has a ``timeout``, and visits the sites."""
     with start_run(c, options, skip_unreachable=True) as task:
         projects = find_projects(task, selection, services, guesses=bool(services))
         stages: list[Stage] = []
@@ -73,13 +78,31 @@ def _control_services(
         if not services and any(step.restarts for step in plan.steps):
             task.ask(task.render_plan(plan), f"All services of {', '.join(projects)} are {outcome}.")
         task.gather(gather_facts)
-        apply_plan(task.session, plan)
+        findings: Sequence[Finding] = ()
+        if timeout is None:
+            apply_plan(task.session, plan)
+        else:
+            findings = _apply_between_visits(task.session, plan, timeout)
+        done = Text(f"{outcome} {', '.join(dict.fromkeys(stage.title for stage in plan.stages))}")
+        applied = report_data.applied_plan_to_json(plan, None, task.progress.seconds)
         task.show(
-            Text(f"{outcome} {', '.join(dict.fromkeys(stage.title for stage in plan.stages))}"),
-            build_json_report(
-                options.task, **report_data.applied_plan_to_json(plan, None, task.progress.seconds)
-            ),
+            Group(done, *render_findings(findings)),
+            build_json_report(options.task, **applied, findings=findings),
         )
+        exit_unless(all(finding.severity is not Severity.ERROR for finding in findings))
+
+
+def _apply_between_visits(session: Session, plan: Plan, timeout: float) -> Sequence[Finding]:
+    # Imported late: `run` and `cp` don't wait for it.
+    from overweave.projects.visits.around import VisitsAround
+
+    visits = VisitsAround(session)
+    visits.visit_before()
+    apply_plan(session, plan)
+    steps = (step for step in plan.steps if isinstance(step, StartContainers))
+    return visits.judge_sites(
+        {(step.project.name, name) for step in steps for name in step.services}, timeout
+    )
 
 
 @cluster_task(section=Section.PROJECTS, iterable=LISTS, help=HELP)
@@ -121,7 +144,7 @@ def start(
     """
     plan_project = partial(plan_start, seconds=timeout, restarts=False)
     _control_services(
-        c, options, Selection(compose, project, env_file), service or [], plan_project, "started"
+        c, options, Selection(compose, project, env_file), service or [], plan_project, "started", timeout
     )
 
 
@@ -144,7 +167,7 @@ def restart(
     """
     plan_project = partial(plan_start, seconds=timeout, restarts=True)
     _control_services(
-        c, options, Selection(compose, project, env_file), service or [], plan_project, "restarted"
+        c, options, Selection(compose, project, env_file), service or [], plan_project, "restarted", timeout
     )
 
 
