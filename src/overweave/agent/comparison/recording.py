@@ -42,12 +42,13 @@ def record_shapes(
     project: HostProject,
     definitions: Definitions,
     services: Collection[str],
-    before: Mapping[str, Started],
-    former: Collection[str] = (),
+    before: Mapping[str, Started] | None = None,
+    former: Mapping[str, Collection[str]] | None = None,
 ) -> None:
-    """Note the shapes of services whose containers are up to date. The ``former`` containers are older than
-    this request, so `docker update` may have changed them since they were recorded ``before``."""
-    entries = sorted(project.list_entries(services), key=lambda entry: entry["Id"] not in former)
+    """Note the shapes of services whose containers are up to date. ``former`` has the IDs of those that are
+    older than this request, which `docker update` may have changed since they were recorded ``before``."""
+    older = {key for ids in (former or {}).values() for key in ids}
+    entries = sorted(project.list_entries(services), key=lambda entry: entry["Id"] not in older)
     for service, entry in {get_label(entry, "service"): entry for entry in entries}.items():
         container, definition = (
             project.engine.get(f"/containers/{entry['Id']}/json"),
@@ -56,8 +57,8 @@ def record_shapes(
         if not (container and definition):
             continue
         created = read_container(container).shape
-        last = before[service].get("shape") if service in before else None
-        if last and entry["Id"] in former and last["digest"] == created["digest"]:
+        last = before[service].get("shape") if before and service in before else None
+        if last and entry["Id"] in older and last["digest"] == created["digest"]:
             created = last
         project.record["started"][service]["shape"] = make_recorded_shape(definition, created)
 
@@ -70,7 +71,7 @@ def complete_shapes(project: HostProject, services: Collection[str]) -> None:
         return
     settled = {name for name, last in record["started"].items() if last["is_ready"]} - {*record["outdated"]}
     if lacking := [name for name in services if name in settled and not get_recorded_shape(record, name)]:
-        record_shapes(project, Definitions(project), lacking, {})
+        record_shapes(project, Definitions(project), lacking)
 
 
 def compare_project(project: HostProject) -> dict[str, list[Difference]]:

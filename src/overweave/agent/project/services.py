@@ -65,15 +65,15 @@ def start_services(
     clear_leftovers(project, services)
     former, definitions = _list_ids(project, services), Definitions(project)
     broken = find_broken_services(project, definitions, services)
-    unchanged = set()
+    unchanged = {
+        name for name in services.keys() & before if before[name]["settings"] == services[name]["settings"]
+    }
     for name, wanted in services.items():
         wanted["inputs"] = digest_inputs(project, **inputs[name])
         last = {**wanted, **record["started"].get(name, wanted)}
         must_restart = is_replaced(last["follows"], wanted["follows"])  # type: ignore[arg-type]
         is_outdated = (last["content"], last["inputs"]) != (wanted["content"], wanted["inputs"])
         starts_first = name in rolling and rolling[name]["starts_first"]
-        if name in before and last["settings"] == wanted["settings"]:
-            unchanged.add(name)
         if is_outdated or (must_restart and starts_first):
             record["outdated"].append(name)
         elif must_restart:
@@ -88,7 +88,6 @@ def start_services(
     outdated = former.keys() & {*record["outdated"]}
     # With other settings, a network that the files lack may be one that they had.
     starter = Starter(project, no_deps=no_deps, further={n: broken[n] for n in unchanged & broken.keys()})
-    older = {key for ids in former.values() for key in ids}
     try:
         starter.renew_services(outdated - rolling.keys(), "--force-recreate")
         starter.restart_services({*restarted} - outdated)
@@ -99,20 +98,36 @@ def start_services(
         failed = replace_containers(project, updates, starter, seconds)
         record["outdated"] = sorted({*record["outdated"]} - rolling.keys() | {*failed})
         record["started"].update({name: before[name] for name in failed if name in before})
-        record_shapes(project, definitions, services.keys() - {*failed}, before, older)
+        record_shapes(project, definitions, services.keys() - {*failed}, before, former)
     except Failure:
-        with contextlib.suppress(Failure):
-            clear_leftovers(project, services)
-        present = _list_ids(project, services)
-        record_shapes(project, definitions, [n for n, ids in present.items() if not ids & older], before)
-        # Nothing has happened to these, so no later run has anything to finish or to undo.
-        intact = {name for name in remade & unchanged & former.keys() if present.get(name) == former[name]}
-        record["outdated"] = sorted({*record["outdated"]} - intact)
-        record["started"].update({name: before[name] for name in intact})
+        _record_failure(project, definitions, services, former, {n: before[n] for n in remade & unchanged})
         raise
     finally:
         observe_data(project, list_used_keys(project, services))
         project.save_record()
+
+
+def _record_failure(
+    project: HostProject,
+    definitions: Definitions,
+    services: Collection[str],
+    former: Mapping[str, set[str]],
+    remade: Mapping[str, Started],
+) -> None:
+    """Note how far a failed start has come. ``former`` has the IDs of the services' containers before it, and
+    ``remade`` the last starts of those that were to be recreated with nothing changed."""
+    with contextlib.suppress(Failure):
+        clear_leftovers(project, services)
+    present = _list_ids(project, services)
+    record_shapes(
+        project, definitions, [n for n, ids in present.items() if ids.isdisjoint(former.get(n, ()))]
+    )
+    # Nothing has happened to these, so no later run has anything to finish or to undo.
+    intact = {
+        name: last for name, last in remade.items() if name in former and present.get(name) == former[name]
+    }
+    project.record["outdated"] = sorted({*project.record["outdated"]} - intact.keys())
+    project.record["started"].update(intact)
 
 
 def _list_ids(project: HostProject, services: Collection[str]) -> dict[str, set[str]]:
@@ -153,7 +168,7 @@ def create_services(
     clear_leftovers(project, services)
     Starter(project, no_deps=True).run_compose(services, "--no-start")
     project.record["started"].update(services)
-    record_shapes(project, Definitions(project), services, {})
+    record_shapes(project, Definitions(project), services)
     observe_data(project, list_used_keys(project, services))
     project.save_record()
 

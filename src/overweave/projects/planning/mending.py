@@ -43,17 +43,19 @@ def needs_mending(state: HostState, service: str, *, must_run: bool) -> bool:
 def describe_containers(project: str, states: States, starts: Mapping[tuple[str, str], str]) -> Iterator[str]:
     """Yield the plan's notes: why it mends some containers, and how the others differ."""
     unpinned: set[str] = set()
+    renewed = {name for name, _ in starts}
     for host, state in states.items():
         for container, found in _iter_differences(state):
-            is_started = (container.service, host) in starts
-            line = f"{container.name} on {host} {found.describe()}"
             if container.service in state.record["placement"]["jobs"]:
                 continue
-            if found.is_leftover or (found.breaks and is_started):
+            line = f"{container.name} on {host} {found.describe()}"
+            if found.is_leftover or (found.breaks and (container.service, host) in starts):
                 yield to_safe_line(f"{line}: it is {'removed' if found.is_leftover else 'recreated'}", 500)
-            elif found.aspect == PIN and not is_started:
+            elif container.service in renewed:
+                continue
+            elif found.aspect == PIN:
                 unpinned.add(container.service)
-            elif not is_started:
+            else:
                 advice = advise_on_difference(project, container.service, container.name, found)
                 yield to_safe_line(f"{line}: {advice}", 1000)
     if names := sorted(unpinned):
