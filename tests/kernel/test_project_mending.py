@@ -49,8 +49,7 @@ def forget_shapes(shop):
 def test_container_that_was_recreated_by_hand_is_a_warning_until_it_is_pinned(project_hosts, tmp_path, kind):
     site = Site(project_hosts, tmp_path, KINDS[kind](NETWORK))
     site.b.engine.recreate_container(site.find(site.b, "api"))
-    (note,) = site.plan().projects[0].notes
-    assert "`overweave up --force-recreate -p shop api` gives lasting ones" in note
+    assert not site.plan().projects[0].reasons
     cure(site, "placement.unpinned", "warning", "service api of project shop has no lasting address")
 
 
@@ -65,6 +64,8 @@ def test_up_gives_a_service_its_name_again_and_keeps_it_on_a_further_network(
     site.b.engine.restart_container(api)
     (finding,) = list_findings(site)
     assert (finding.severity, site.plan().projects[0].reasons) == ("warning", {})
+    (note,) = site.plan("--force-recreate").projects[0].notes
+    assert note.endswith("is also on the network further: a new container won't keep that")
 
     api.endpoints[NETWORK].aliases = []
     (finding,) = list_findings(site)

@@ -1,4 +1,4 @@
-"""Words the next step for a container that is not what it should be, for findings and for plans. Pure."""
+"""Words the next step for a container that is not what it should be. Pure."""
 
 from __future__ import annotations
 
@@ -14,20 +14,17 @@ from overweave.core.printable import to_safe_line
 from overweave.core.wording import join_first_items
 
 
-def format_recreation(project: str, services: Iterable[str]) -> str:
+def _format_recreation(project: str, services: Iterable[str]) -> str:
     return shlex.join(("overweave", "up", "--force-recreate", "-p", project, *services))
 
 
-def advise_on_difference(
-    project: str, service: str, container: str, found: Difference, mending: str = ""
-) -> str:
-    """Return what ends a difference. ``mending`` is the command that runs the present release, if that is
-    not `up`."""
-    command, keeping = format_recreation(project, [service]), "; to keep it, write it into the Compose file"
+def advise_on_difference(project: str, service: str, container: str, found: Difference, mending: str) -> str:
+    """Return what ends a difference. ``mending`` is the command that runs the present release."""
+    command, keeping = _format_recreation(project, [service]), "; to keep it, write it into the Compose file"
     if found.aspect == DATA:
         return f"save what it has written at {found.subject}; then `{command}`"
     if found.breaks:
-        return f"`{mending or shlex.join(('overweave', 'up', '-p', project))}` mends it"
+        return f"`{mending}` mends it"
     if found.aspect == NETWORK:
         command = shlex.join(("docker", "network", "disconnect", found.subject, container))
         return f"its next update takes it off, and so does `{command}` there{keeping}"
@@ -54,7 +51,7 @@ def _warn_of_project(project: str, ailments: Sequence[tuple[str, Ailment]]) -> F
         UNPINNED,
         to_safe_line(f"{subject} of project {project} {verb} no lasting address", 500),
         matters="after a crash or a reboot, a client that remembers it may reach another service, or none",
-        fix=to_safe_line(f"`{format_recreation(project, services)}` gives one", 5000),
+        fix=to_safe_line(f"`{_format_recreation(project, services)}` gives one", 5000),
         host=hosts.pop() if len(hosts) == 1 else "",
     )
     names = {name for _, found in ailments for name in (found.alias, found.container)}

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from overweave.agent.model.comparison import DATA, DEAD, NETWORK, PIN, Difference
+from overweave.agent.model.comparison import DATA, DEAD, LIMIT, NETWORK, RESTART, Difference
 from overweave.agent.model.placement import ServiceContainer
 from overweave.core.printable import to_safe_line
-from overweave.core.wording import join_first_items
-from overweave.projects.check.differences import advise_on_difference, format_recreation
 from overweave.projects.survey.facts import HostState, States
 
-MEND = "is to be mended"
+MEND, UNCONFIRMED = "is to be mended", "has yet to be found ready"
+"""Two reasons for which a plan has a service. With the second, it runs as it should, and is only awaited."""
 
 
 def _iter_differences(state: HostState) -> Iterator[tuple[ServiceContainer, Difference]]:
@@ -40,26 +39,23 @@ def needs_mending(state: HostState, service: str, *, must_run: bool) -> bool:
     )
 
 
-def describe_containers(project: str, states: States, starts: Mapping[tuple[str, str], str]) -> Iterator[str]:
-    """Yield the plan's notes: why it mends some containers, and how the others differ."""
-    unpinned: set[str] = set()
-    renewed = {name for name, _ in starts}
+def describe_containers(states: States, starts: Mapping[tuple[str, str], str]) -> Iterator[str]:
+    """Yield the plan's notes on what the run does to differing containers. Its final check has the others."""
     for host, state in states.items():
         for container, found in _iter_differences(state):
             if container.service in state.record["placement"]["jobs"]:
                 continue
-            line = f"{container.name} on {host} {found.describe()}"
-            if found.is_leftover or (found.breaks and (container.service, host) in starts):
-                yield to_safe_line(f"{line}: it is {'removed' if found.is_leftover else 'recreated'}", 500)
-            elif container.service in renewed:
-                continue
-            elif found.aspect == PIN:
-                unpinned.add(container.service)
-            else:
-                advice = advise_on_difference(project, container.service, container.name, found)
-                yield to_safe_line(f"{line}: {advice}", 1000)
-    if names := sorted(unpinned):
-        yield (
-            f"{join_first_items(names, 5)}: until the next update, a crash or a reboot may change the "
-            f"address that clients remember. `{format_recreation(project, names)}` gives lasting ones"
-        )
+            if fate := _describe_fate(found, starts.get((container.service, host), "")):
+                yield to_safe_line(f"{container.name} on {host} {found.describe()}: {fate}", 500)
+
+
+def _describe_fate(found: Difference, reason: str) -> str:
+    """Return what becomes of a difference, given why its service starts; "" if nothing worth a note."""
+    if found.is_leftover:
+        return "it is removed"
+    if reason in ("", UNCONFIRMED):
+        return ""
+    if found.breaks:
+        return "it is recreated"
+    is_lost = found.aspect in (RESTART, LIMIT) or (found.aspect == NETWORK and reason != MEND)
+    return "a new container won't keep that" if is_lost else ""

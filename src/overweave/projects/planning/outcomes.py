@@ -14,8 +14,9 @@ from overweave.projects.data.copies import describe_path
 from overweave.projects.reading.model import ADOPTED_SETTINGS, JOB_CONDITION, Bundle
 from overweave.projects.survey.facts import States
 
+from .mending import UNCONFIRMED
 from .shipment import Shipment
-from .starts import ADOPTED, UNCONFIRMED, Starts
+from .starts import ADOPTED, Starts
 
 FILE_NOTES = {
     KEEP: "{host} keeps what was written there: yours differ in {files} of {mount}. "

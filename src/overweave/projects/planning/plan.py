@@ -34,7 +34,7 @@ from .addresses import AddressPlanner
 from .decisions import Decisions
 from .differences import describe_differences, find_broken_expectations
 from .http_proxies import find_proxied_calls
-from .mending import describe_containers, list_leftovers
+from .mending import UNCONFIRMED, describe_containers, list_leftovers
 from .obstacles import ObstacleFinder
 from .outcomes import (
     HostFiles,
@@ -51,7 +51,7 @@ from .placement import Place
 from .proxies import foresee_containers
 from .records import make_placement, plan_records, plan_settlement
 from .shipment import Shipment
-from .starts import ADOPTED, UNCONFIRMED, StartPlanner, Starts
+from .starts import ADOPTED, StartPlanner, Starts
 from .strategy import Strategy, describe_shifting_ports
 
 if TYPE_CHECKING:
@@ -365,7 +365,7 @@ class _ProjectPlanner:
                 f"{', '.join(adopted)}. Keep the former folder: it is still mounted, but would start all "
                 "services"
             )
-        yield from describe_containers(bundle.name, states, self._starts)
+        yield from describe_containers(states, self._starts)
         yield from describe_abandonment(find_placement(states), placement, decided.intent.away)
 
     def _settle_updates(self) -> Iterator[Step]:

@@ -31,13 +31,11 @@ from overweave.projects.survey.facts import HostState, States, find_placement
 from overweave.remote.steps import Stage, Step
 
 from .intent import Intent
-from .mending import MEND, needs_mending
+from .mending import MEND, UNCONFIRMED, needs_mending
 from .records import complete_started
 from .strategy import Strategy, choose_strategy, find_obstacle
 
 ADOPTED, NEW_HERE = "is adopted", "is new here"
-UNCONFIRMED = "has yet to be found ready"
-"""The reason for a service that runs as it should, and is only awaited."""
 Starts = Mapping[tuple[str, str], str]
 """The reason for each service and host on which Compose has to run."""
 
