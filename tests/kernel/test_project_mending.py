@@ -117,6 +117,12 @@ def test_container_keeps_its_mac_address_through_an_update_and_a_restart(project
     cure(site, "placement.differs", "warning", f"in place of {MAC}")
 
 
+def test_up_recreates_a_container_whose_end_docker_has_missed(project_hosts, tmp_path):
+    site = Site(project_hosts, tmp_path, Overlay(NETWORK))
+    site.find(site.b, "api").sandbox.close()
+    cure(site, "placement.differs", "error", "has no process, although Docker lists it as running")
+
+
 def fail_to_replace(shop, command, *, can_remove):
     """Run a command during which the database can't be stopped, and return the error's text."""
 

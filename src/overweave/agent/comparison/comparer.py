@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.linux.mounts import list_mounts
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from overweave.agent.model.placement import ProjectRecord
 
 PUBLISHING_DRIVERS = ("bridge", "overlay")
+EXIT_SECONDS = 2
+"""So long an engine may take to notice the end of a process."""
 
 
 class Reading(NamedTuple):
@@ -71,6 +74,7 @@ class ContainerComparer:
         """Return how a listed container differs from a shape, or without one, from what is certain."""
         real = reading.real._replace(
             is_surplus=entry["Id"] in self._surplus,
+            has_lost_process=self._has_lost_process(entry, reading.pid),
             dead_networks=[*self._iter_dead_networks(entry)] if entry["State"] in STOPPED else [],
             deleted_folders=_list_deleted_folders(reading),
         )
@@ -80,6 +84,21 @@ class ContainerComparer:
     def inspect_and_compare(self, entry: Any, wanted: Shape | None) -> list[Difference]:
         container = self._engine.get(f"/containers/{entry['Id']}/json")
         return self.compare(entry, self.read(container), wanted) if container else []
+
+    def _has_lost_process(self, entry: Any, pid: int) -> bool:
+        """Return whether the engine has missed the end of a container. It does if it kills one while
+        containerd is away."""
+        if entry["State"] != "running" or not pid or os.path.exists(f"/proc/{pid}"):
+            return False
+        deadline = time.monotonic() + EXIT_SECONDS
+        # An engine that remembers its answers would give the former one.
+        while container := EngineClient.get(self._engine, f"/containers/{entry['Id']}/json"):
+            if container["State"]["Pid"] != pid:
+                break
+            if time.monotonic() > deadline:
+                return True
+            time.sleep(0.1)
+        return False
 
     def _inspect_network(self, network_id: str) -> Any:
         if not self._networks.get(network_id):

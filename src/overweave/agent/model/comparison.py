@@ -11,12 +11,13 @@ if TYPE_CHECKING:
 
 NETWORK, ALIAS, ADDRESS, PIN, MAC, NAME = "network", "alias", "address", "pin", "mac", "name"
 PORT, MOUNT, DATA, RESTART, LIMIT = "port", "mount", "data", "restart", "limit"
-IMAGE, COMMAND, VARIABLE, LABEL = "image", "command", "variable", "label"
+IMAGE, COMMAND, VARIABLE, LABEL, PROCESS = "image", "command", "variable", "label", "process"
 """The aspects of a container. A mount is `DATA` if it is writable, or should be."""
 MISSING, SURPLUS, CHANGED, DEAD = "missing", "surplus", "changed", "dead"
 """The container lacks something; has something that a new one would lack; has it in another form; or has it
 in name only."""
 PHRASES = {
+    (PROCESS, DEAD): "has no process, although Docker lists it as running",
     (NETWORK, MISSING): "is not on its network {subject}",
     (NETWORK, SURPLUS): "is also on the network {subject}",
     (NETWORK, DEAD): "was connected to a network {subject} that its host no longer has",
@@ -75,7 +76,8 @@ def compare_container(real: RealContainer, wanted: Shape) -> list[Difference]:
     """Return how a container differs from what it should be, first in what breaks something."""
     if real.is_surplus:
         return [Difference(NAME, SURPLUS, breaks=True)]
-    found = [*_compare_networks(real, wanted), *_compare_name(real, wanted), *_compare_updates(real, wanted)]
+    found = [Difference(PROCESS, DEAD, breaks=True)] if real.has_lost_process else []
+    found += [*_compare_networks(real, wanted), *_compare_name(real, wanted), *_compare_updates(real, wanted)]
     found += (Difference(PORT, DEAD, port, breaks=True) for port in real.unpublished_ports)
     found += (Difference(MOUNT, DEAD, target, breaks=True) for target in real.deleted_folders)
     # With the same hash, Compose vouches for the rest.

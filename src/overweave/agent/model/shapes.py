@@ -81,6 +81,7 @@ class RealContainer(NamedTuple):
     Only a look around the host shows the remaining fields:
 
     - ``is_surplus``: it is the idle one of two containers of which one was to replace the other.
+    - ``has_lost_process``: the engine takes it for running, and its process is gone.
     - ``dead_networks``: those that it knows by an ID which no longer exists.
     - ``unpinned_networks``: those of the fleet on which Docker has chosen its address.
     - ``unpublished_ports``: those of its ``ports`` that Docker does not publish, although it could.
@@ -94,6 +95,7 @@ class RealContainer(NamedTuple):
     usual_names: Collection[str] = ()
     final_name: str = ""
     is_surplus: bool = False
+    has_lost_process: bool = False
     dead_networks: Collection[str] = ()
     unpinned_networks: Collection[str] = ()
     unpublished_ports: Collection[str] = ()
