@@ -9,6 +9,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from invoke.exceptions import Exit
+from rich.console import Group
 
 from overweave.cli.execution import messages, output_files
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
@@ -16,6 +17,7 @@ from overweave.cli.execution.options import CHECKING_NETWORK, PROOF_REPORT_HELP,
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.report import not_asked
 from overweave.cli.report.check import check_text
+from overweave.cli.report.site_addresses import render_addresses
 from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Finding, warning
 from overweave.core.not_asked import UnreachableHosts
@@ -60,7 +62,8 @@ def check(c: FleetContext, options: Options = CHECK_OPTIONS, compose: list[str] 
         if run.files.on_stdout:
             last.callback(run.progress, "", verdict.summary)
         else:
-            last.callback(run.print, check_text.render_verdict(verdict))
+            addresses = render_addresses(sorted({v.project for own in visits.values() for v in own}), visits)
+            last.callback(run.print, Group(*addresses, check_text.render_verdict(verdict)))
         if run.files.files:
             _write_reports(run, verdict)
         exit_unless(verdict.healthy)

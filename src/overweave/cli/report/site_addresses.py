@@ -1,4 +1,4 @@
-"""The addresses at which projects answer, for the end of a change. Pure."""
+"""The addresses at which projects answer, for `check` and the end of a change. Pure."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def render_addresses(projects: Iterable[str], visits: Visits) -> Iterator[Render
     """Yield a line for each address."""
     for project in projects:
         shown, omitted = split_at_limit([*list_addresses(project, visits).items()])
-        lead = f"{project} answers at "
+        lead = f"{to_safe_line(project) or 'a container'} answers at "
         for number, (url, found) in enumerate(shown):
             line = Text(" " * len(lead) if number else lead)
             yield line.append(to_safe_line(url, 400), "bold").append(_describe_address(found), "dim")
@@ -43,4 +43,4 @@ def _describe_address(found: Sequence[tuple[str, Visit]]) -> str:
     visit, hosts = found[0][1], ", ".join(dict.fromkeys(host for host, _ in found))
     where = f"only from {hosts} itself" if visit.is_local else f"on {hosts}"
     status = f", with {visit.answer.status}" if visit.answer.status >= 400 else ""
-    return f" ({visit.service or visit.container}, {where}{status})"
+    return " " + to_safe_line(f"({visit.service or visit.container}, {where}{status})", 400)
