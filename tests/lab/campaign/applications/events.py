@@ -5,88 +5,29 @@ nginx is on host 1, web on 1 and 2, the worker on 2, and the database on 3.
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-
-from tests.lab.campaign.applications.stack import Shop
-
-from overweave.lab import faults
-
-Step = Callable[[Shop], object]
-
-
-@dataclass(frozen=True)
-class Event:
-    """Something that happens to the shop.
-
-    - ``by_hand``: what no printed command can do, such as deleting a bad order. It precedes the fixes.
-    - ``undo``: ends the event if no fix has.
-    - ``limit``: why the harm can't be seen from outside a container.
-    - ``endangers_data``: it is harmful although visitors notice nothing yet.
-    - ``interrupts``: the shop is down for a while, so only the verdicts after its return count.
-    - ``warning``: the check that has to warn.
-    - ``asks_all``: the other commands that give a verdict are run, too.
-    """
-
-    name: str
-    steps: Sequence[Step]
-    by_hand: Sequence[Step] = ()
-    undo: Sequence[Step] = ()
-    limit: str = ""
-    endangers_data: bool = False
-    interrupts: bool = False
-    warning: str = ""
-    asks_all: bool = False
-
-
-def on(digits: int, script: str) -> Step:
-    """Return a step that runs a script on the hosts with these digits. It can call `stack.FUNCTIONS`."""
-    return lambda shop: [shop.run_script(int(digit), script) for digit in str(digits)]
-
-
-def sql(statement: str) -> Step:
-    return on(3, f'sql "{statement}"')
-
-
-def enter(command: str) -> Step:
-    return lambda shop: shop.enter(command).ok()
-
-
-def set_variables(**values: str) -> Step:
-    return lambda shop: shop.set_variables(**values)
-
-
-def order(item: str) -> Step:
-    return sql(f"insert into orders (item) values ('{item}')")
-
-
-def edit_nginx(old: str, new: str) -> Step:
-    """Return a step that edits the mounted file in place, as the container would not see a new one."""
-    path = "$(docker inspect -f '{{(index .Mounts 0).Source}}' $(of nginx))"
-    return on(1, f"file={path}; sed 's/{old}/{new}/' $file > /run/edited; cat /run/edited > $file")
-
-
-def restart(digits: int, service: str) -> Step:
-    return on(digits, f"docker restart -t 1 $(of {service})")
-
-
-def while_stopped(number: int, service: str, script: str) -> Step:
-    return on(number, f"docker stop $(of {service}); {script}; docker start $(of {service})")
-
-
-def cut_off_worker(shop: Shop) -> None:
-    first, host, third = shop.bed.hosts
-    faults.cut_off_peers(host, str(first.address), str(third.address))
-    time.sleep(35)  # The length of the cut is the event.
-    faults.clear_faults(host)
-
+from tests.lab.campaign.applications.steps import (
+    Event,
+    configure_nginx,
+    cut_off_worker,
+    edit_nginx,
+    enter,
+    in_web,
+    on,
+    order,
+    recreate,
+    restart,
+    set_variables,
+    sql,
+    while_stopped,
+)
 
 DELETE_ORDERS = sql("delete from orders where not done")
 RELOAD_NGINX = on(1, "kill -HUP $(pid nginx)")
 RELOAD_DATABASE = on(3, "kill -HUP $(pid db)")
 AWAIT_SICK_WEB = "for _ in $(seq 30); do docker ps | grep -q unhealthy && break; sleep 1; done"
-UNTESTED = "all processes run, and the project's health checks don't try this"
+RESET_NGINX = configure_nginx("")
+BACK_TO_FIRST_WEB = (set_variables(WEB="1"), enter("up"))
+SHUT_OUT = "DOCKER-USER -i eth0 -p tcp -m multiport --dports 80,443 -j DROP"
 
 STOPS = (
     Event("worker killed", [on(2, "docker kill $(of worker)")], asks_all=True),
@@ -96,9 +37,12 @@ STOPS = (
     Event(
         "worker without a restart policy exits with 0",
         [on(2, "docker update --restart no $(of worker)"), order("quit")],
-        limit="in its first ten minutes, it looks like a job that has finished",
-        by_hand=[DELETE_ORDERS, on(2, "docker update --restart unless-stopped $(of worker)")],
-        undo=[restart(2, "worker")],
+        listed=True,
+        by_hand=[
+            DELETE_ORDERS,
+            on(2, "docker update --restart unless-stopped $(of worker)"),
+            restart(2, "worker"),
+        ],
     ),
     Event(
         "nginx's port taken during a restart",
@@ -175,24 +119,122 @@ DISKS = (
         endangers_data=True,
     ),
 )
-HIDDEN = (
+APPLICATION = (
     Event(
-        "worker deadlocked", [order("deadlock")], undo=[DELETE_ORDERS, restart(2, "worker")], limit=UNTESTED
+        "worker deadlocked", [order("deadlock")], listed=True, by_hand=[DELETE_ORDERS, restart(2, "worker")]
     ),
     Event(
         "column renamed under the running code",
         [sql("alter table orders rename item to article")],
-        undo=[sql("alter table orders rename article to item")],
-        limit=UNTESTED,
+        listed=True,
+        by_hand=[sql("alter table orders rename article to item")],
     ),
+    Event("release lacks its template", release={"WEB": "incomplete"}, undo=BACK_TO_FIRST_WEB),
+    Event(
+        "table locked by a forgotten transaction",
+        [
+            on(
+                3,
+                "docker exec -d $(of db) psql -h 127.0.0.1 -U postgres -c 'lock orders; select pg_sleep(900)'",
+            )
+        ],
+        by_hand=[sql("select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'PgSleep'")],
+    ),
+    Event(
+        "pages wait for an outside service",
+        [in_web(12, "touch /tmp/stalled")],
+        by_hand=[in_web(12, "rm /tmp/stalled")],
+        asks_all=True,
+    ),
+    Event(
+        "pages break off after a 200", [in_web(12, "touch /tmp/torn")], by_hand=[in_web(12, "rm /tmp/torn")]
+    ),
+    Event(
+        "one web of two left in maintenance",
+        [in_web(2, "touch /tmp/maintenance")],
+        by_hand=[in_web(2, "rm /tmp/maintenance")],
+    ),
+    Event(
+        "database turned read-only",
+        [sql("alter role shop set default_transaction_read_only = on")],
+        listed=True,
+        by_hand=[sql("alter role shop reset default_transaction_read_only")],
+    ),
+)
+PROXY = (
     Event(
         "nginx reloaded with a wrong name",
         [edit_nginx("web:8000", "wbe:8000"), RELOAD_NGINX],
-        undo=[edit_nginx("wbe:8000", "web:8000"), RELOAD_NGINX],
-        limit=UNTESTED,
+        by_hand=[edit_nginx("wbe:8000", "web:8000"), RELOAD_NGINX],
+    ),
+    Event("maintenance page left on", [configure_nginx("return 503;")], by_hand=[RESET_NGINX]),
+    Event("rule against bots hangs up on everybody", [configure_nginx("return 444;")], by_hand=[RESET_NGINX]),
+    Event(
+        "TLS port without ssl",
+        [edit_nginx("443 ssl;", "443;"), RELOAD_NGINX],
+        by_hand=[edit_nginx("443;", "443 ssl;"), RELOAD_NGINX],
+    ),
+    Event(
+        "redirect to HTTPS loops",
+        [configure_nginx("return 301 https://$host:8443$request_uri;")],
+        listed=True,
+        by_hand=[RESET_NGINX],
+    ),
+    Event(
+        "nginx's welcome page in place of the shop",
+        [configure_nginx("return 200 'Welcome to nginx!';")],
+        listed=True,
+        by_hand=[RESET_NGINX],
+    ),
+    Event(
+        "list of allowed addresses admits nobody",
+        [configure_nginx("allow 192.0.2.1; deny all;")],
+        listed=True,
+        by_hand=[RESET_NGINX],
+    ),
+    Event(
+        "certificate expired",
+        [edit_nginx("valid.pem", "expired.pem"), RELOAD_NGINX],
+        listed=True,
+        by_hand=[edit_nginx("expired.pem", "valid.pem"), RELOAD_NGINX],
+    ),
+    Event(
+        "certificate of another site",
+        [edit_nginx("valid.pem", "other.pem"), RELOAD_NGINX],
+        listed=True,
+        by_hand=[edit_nginx("other.pem", "valid.pem"), RELOAD_NGINX],
     ),
 )
-HARMFUL = (*STOPS, *CRASHES, *HANGS, *HIDDEN, *DISKS)
+HANDWORK = (
+    Event(
+        "style sheet unreadable after a copy as root",
+        [on(1, "chmod 600 public/style.css")],
+        listed=True,
+        by_hand=[on(1, "chmod 644 public/style.css")],
+    ),
+    Event(
+        "all web connected again without their name",
+        [on(12, "for verb in disconnect connect; do docker network $verb shop_default $(of web); done")],
+        undo=[enter("up --force-recreate web")],
+    ),
+    Event(
+        "nginx recreated by hand on another port",
+        [on(1, "sed -i s/8080:80/8081:80/ compose.yaml"), recreate(1, "nginx")],
+        by_hand=[on(1, "sed -i s/8081:80/8080:80/ compose.yaml")],
+        undo=[enter("up")],
+    ),
+    Event(
+        "firewall rule shuts visitors out",
+        [on(1, f"iptables -I {SHUT_OUT}")],
+        by_hand=[on(1, f"iptables -D {SHUT_OUT}")],
+    ),
+    Event(
+        "hardening turns forwarding off",
+        [on(1, "sysctl net.ipv4.ip_forward=0")],
+        by_hand=[on(1, "sysctl net.ipv4.ip_forward=1")],
+    ),
+)
+HARMFUL = (*STOPS, *CRASHES, *HANGS, *APPLICATION, *PROXY, *HANDWORK, *DISKS)
 """The disks come last, as two servers on one folder may damage the database."""
 
 HARMLESS = (
@@ -234,4 +276,40 @@ HARMLESS = (
     ),
     Event("database restarted", [enter("restart db")], interrupts=True),
     Event("worker's host cut off for 35 s", [cut_off_worker], interrupts=True),
+    Event(
+        "login before the whole site",
+        [configure_nginx("auth_basic shop; auth_basic_user_file /public/users;")],
+        undo=[RESET_NGINX],
+    ),
+    Event(
+        "redirect to the site's name and HTTPS",
+        [configure_nginx("if ($scheme = http) { return 308 https://shop.test:8443$request_uri; }")],
+        undo=[RESET_NGINX],
+    ),
+    Event("release starts slowly", release={"WEB": "slow"}, undo=BACK_TO_FIRST_WEB),
+    Event("front page takes two seconds", [in_web(12, "touch /tmp/busy")], undo=[in_web(12, "rm /tmp/busy")]),
+    Event("front page grows to 20 MB", [in_web(12, "touch /tmp/large")], undo=[in_web(12, "rm /tmp/large")]),
+    Event("one request fails", [in_web(1, "touch /tmp/hiccup")], undo=[in_web(1, "rm -f /tmp/hiccup")]),
+    Event(
+        "unknown user agents are refused",
+        [configure_nginx("if ($http_user_agent !~ curl) { return 403; }")],
+        undo=[RESET_NGINX],
+    ),
+    Event(
+        "docker-proxy killed",
+        [on(1, "kill $(ss -Hltnp 'sport = :8080' | grep -oP 'pid=\\K[0-9]+')")],
+        undo=[restart(1, "nginx")],
+    ),
+    Event(
+        "nginx hangs up on calls without the site's name",
+        [configure_nginx("if ($host != shop.test) { return 444; }")],
+        listed=True,
+        undo=[RESET_NGINX],
+    ),
+    Event(
+        "certificate has five days left",
+        [edit_nginx("valid.pem", "ending.pem"), RELOAD_NGINX],
+        listed=True,
+        undo=[edit_nginx("ending.pem", "valid.pem"), RELOAD_NGINX],
+    ),
 )

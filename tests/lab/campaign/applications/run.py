@@ -11,8 +11,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tests.lab import remedies
-from tests.lab.campaign.applications.events import HARMFUL, Event, Step
+from tests.lab.campaign.applications.events import HARMFUL
 from tests.lab.campaign.applications.stack import PASSWORD, Monitors, Shop, holds_within
+from tests.lab.campaign.applications.steps import Event, Step
 from tests.lab.campaign.run import align_columns
 
 OTHER_VERDICTS = ("status", "doctor", "repair --dry-run", "watch --once")
@@ -75,6 +76,17 @@ def _run_steps(shop: Shop, steps: Iterable[Step]) -> None:
         step(shop)
 
 
+def _cause_event(shop: Shop, outcome: Outcome) -> None:
+    event = outcome.event
+    _run_steps(shop, event.steps)
+    if event.release:
+        shop.set_variables(**event.release)
+        ran = shop.enter("up")
+        _note(f"up exits with {ran.status}: {ran.said[-700:]}")
+        if (ran.status != 0) != (event in HARMFUL):
+            outcome.problems.append(f"up exits with {ran.status}")
+
+
 def _run_check(shop: Shop) -> dict[str, Any]:
     ran = shop.ask("check --json -")
     assert ran.out, ran.said
@@ -95,7 +107,7 @@ def _observe_harmful(shop: Shop, outcome: Outcome) -> None:
         outcome.broken = shop.visit() or ("data" if outcome.event.endangers_data else "")
         return bool(outcome.broken)
 
-    _run_steps(shop, outcome.event.steps)
+    _cause_event(shop, outcome)
     monitors = Monitors(shop.bed)
     assert holds_within(is_broken, 15), "the event has done no harm"
     # `check` comes second, as for an operator: a third crash or a failed health check takes its time.
@@ -111,7 +123,7 @@ def _observe_harmful(shop: Shop, outcome: Outcome) -> None:
 
 def _observe_harmless(shop: Shop, outcome: Outcome) -> None:
     monitors = Monitors(shop.bed)
-    _run_steps(shop, outcome.event.steps)
+    _cause_event(shop, outcome)
     if outcome.event.interrupts:
         holds_within(shop.works, 2 * RECOVERY_SECONDS)
         holds_within(monitors.are_green, RECOVERY_SECONDS)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from benchmarks import stock_image
 from tests.lab.bed import Bed
+from tests.lab.campaign.applications.certificates import SITE, make_certificates
 from tests.lab.campaign.site import map_hosts
 from tests.lab.outcome import CommandOutcome
 from tests.lab.projects import Project
@@ -19,6 +20,11 @@ from overweave.lab.waiting import wait_for
 
 PASSWORD = "tangerine-4711"
 PLACES = {"nginx": 1, "migrate": 1, "web": 12, "worker": 2, "db": 3}
+LISTED_VISITS = (
+    {"url": f"https://{SITE}:8443/", "status": 200, "contains": "Our books"},
+    {"url": f"http://{SITE}:8080/style.css", "status": 200},
+    {"url": f"http://{SITE}:8080/status", "status": 200},
+)
 ASKING_TASKS = {"up", "rollback", "drain", "restart", "stop", "down", "repair", "deploy-overlay"}
 FUNCTIONS = """\
 of() { docker ps -aq -f label=com.docker.compose.service=$1 -f label=com.docker.compose.oneoff=False; }
@@ -36,9 +42,15 @@ fill() {
 """What the scripts on hosts can call. `fill FOLDER [MEGABYTES]` leaves that much free, and refuses all but
 the small file systems of `mount_small_disks`."""
 VISIT = """\
-number=$(curl -fsm 5 -d '' $0/order) || { echo request; exit; }
+site=http://shop.test:8080
+get() { curl -fsLm 5 --max-redirs 3 -u guest:guest --cacert /run/authority.pem --connect-to ::$0: "$@"; }
+shows() { get -o /run/page $1 && grep -q "$2" /run/page; }
+for _ in 1 2 3; do shows $site/ "Our books" || { echo page; exit; }; done
+shows https://shop.test:8443/ "Our books" || { echo https; exit; }
+shows $site/style.css color || { echo style; exit; }
+number=$(get -d '' $site/order) || { echo request; exit; }
 end=$(($(date +%s) + 6))
-until [ "$(curl -fsm 5 $0/$number)" = True ]; do
+until [ "$(get $site/$number)" = True ]; do
     [ $(date +%s) -lt $end ] || { echo job; exit; }
     sleep 0.5
 done
@@ -91,6 +103,8 @@ class Shop(Project):
 
         map_hosts(prepare, (host.name for host in self.bed.hosts))
         shutil.copytree(Path(__file__).with_name("shop"), self.folder)
+        self.write(make_certificates())
+        self.on(3, f"echo '{(self.folder / 'tls/authority.pem').read_text()}' > /run/authority.pem")
         self.set_variables()
         self.up(f"--backend={backend}", "--monitor", *self.place(**PLACES)).ok()
         assert holds_within(self.works, 60), self.enter("logs --tail 20").out
@@ -116,9 +130,9 @@ class Shop(Project):
         return self.bed.run(*command.split(), *self.hosts)
 
     def visit(self) -> str:
-        """Order something from another host, and return what fails: "request", "job", or "" for nothing."""
+        """Browse and order from another host, and return the first step that fails, or "" for none."""
         front, _, visitor = self.bed.hosts
-        return self.bed.do(visitor.name, f"sh -c {shlex.quote(VISIT)} {front.address}:8080").strip()
+        return self.bed.do(visitor.name, f"sh -c {shlex.quote(VISIT)} {front.address}").strip()
 
     def works(self) -> bool:
         return not self.visit()

@@ -11,8 +11,8 @@ services:
   nginx:
     <<: *service
     command: [nginx, -c, /conf/nginx.conf, -g, daemon off;]
-    ports: ["8080:80"]
-    volumes: ["./nginx.conf:/conf/nginx.conf:ro"]
+    ports: ["8080:80", "8443:443"]
+    volumes: ["./nginx.conf:/conf/nginx.conf:ro", "./tls:/tls:ro", "./public:/public:ro"]
   web:
     <<: *service
     command: gunicorn --bind :8000 --threads 8 web:application
