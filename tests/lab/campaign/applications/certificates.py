@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
@@ -33,7 +33,7 @@ def make_certificates() -> dict[str, str]:
 def _issue_certificate(
     name: str, days_left: int, key: ec.EllipticCurvePrivateKey, signer: ec.EllipticCurvePrivateKey
 ) -> str:
-    end = datetime.now(timezone.utc) + timedelta(days=days_left)
+    end = datetime.now(UTC) + timedelta(days=days_left)
     certificate = (
         x509.CertificateBuilder()
         .subject_name(x509.Name.from_rfc4514_string(f"CN={name}"))

@@ -27,6 +27,7 @@ RELOAD_DATABASE = on(3, "kill -HUP $(pid db)")
 AWAIT_SICK_WEB = "for _ in $(seq 30); do docker ps | grep -q unhealthy && break; sleep 1; done"
 RESET_NGINX = configure_nginx("")
 BACK_TO_FIRST_WEB = (set_variables(WEB="1"), enter("up"))
+PSQL_IN_BACKGROUND = "docker exec -d $(of db) psql -h 127.0.0.1 -U postgres -c"
 SHUT_OUT = "DOCKER-USER -i eth0 -p tcp -m multiport --dports 80,443 -j DROP"
 
 STOPS = (
@@ -132,12 +133,7 @@ APPLICATION = (
     Event("release lacks its template", release={"WEB": "incomplete"}, undo=BACK_TO_FIRST_WEB),
     Event(
         "table locked by a forgotten transaction",
-        [
-            on(
-                3,
-                "docker exec -d $(of db) psql -h 127.0.0.1 -U postgres -c 'lock orders; select pg_sleep(900)'",
-            )
-        ],
+        [on(3, f'{PSQL_IN_BACKGROUND} "lock orders; select pg_sleep(900)"')],
         by_hand=[sql("select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'PgSleep'")],
     ),
     Event(
@@ -219,8 +215,8 @@ HANDWORK = (
     ),
     Event(
         "nginx recreated by hand on another port",
-        [on(1, "sed -i s/8080:80/8081:80/ compose.yaml"), recreate(1, "nginx")],
-        by_hand=[on(1, "sed -i s/8081:80/8080:80/ compose.yaml")],
+        [on(1, "sed -i s/8080:80/8081:80/ compose.yaml.original"), recreate(1, "nginx")],
+        by_hand=[on(1, "sed -i s/8081:80/8080:80/ compose.yaml.original")],
         undo=[enter("up")],
     ),
     Event(

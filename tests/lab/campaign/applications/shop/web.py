@@ -40,10 +40,11 @@ def render_front_page():
     return f"<html>{padding}<h1>Our books</h1>{ask('select count(*) from orders')} sold</html>"
 
 
-def answer(page):
+def answer(page, agent):
     if page == "health":
         return OK, ask("select 'ok'")
-    if has_fault("hiccup"):
+    # The campaign's own visitor would take it for a lasting fault.
+    if has_fault("hiccup") and "curl" not in agent:
         Path("/tmp/hiccup").unlink()
         return UNAVAILABLE, "Try again"
     if has_fault("maintenance") or time.monotonic() < WARM_AT:
@@ -63,7 +64,7 @@ def answer(page):
 
 def application(request, start_response):
     page = request["PATH_INFO"][1:]
-    status, content = answer(page)
+    status, content = answer(page, request.get("HTTP_USER_AGENT", ""))
     body = str(content).encode()
     start_response(status, [("Content-Length", str(len(body)))])
     yield body[:1000]
