@@ -9,7 +9,7 @@ import re
 import time
 
 import pytest
-from tests.lab.campaign.applications.events import HARMFUL, HARMLESS
+from tests.lab.campaign.applications.events import DISKS, HARMFUL, HARMLESS
 from tests.lab.campaign.applications.run import format_table, run_event
 from tests.lab.campaign.applications.stack import Monitors, Shop, holds_within
 from tests.lab.marks import CURRENT
@@ -34,7 +34,9 @@ def test_verdicts_match_what_visitors_get_and_printed_fixes_work(shop, backend):
     shop.start(backend)
     outcomes = []
     try:
-        outcomes.extend(run_event(shop, event) for event in events)
+        outcomes.extend(run_event(shop, event) for event in events if not event.listed and event not in DISKS)
+        shop.list_visits()
+        outcomes.extend(run_event(shop, event) for event in events if event.listed or event in DISKS)
     finally:
         print(f"\n{backend}\n{format_table(outcomes)}", flush=True)
     assert not [one.event.name for one in outcomes if one.problems or not (one.is_right or one.event.limit)]

@@ -81,7 +81,7 @@ def _cause_event(shop: Shop, outcome: Outcome) -> None:
     _run_steps(shop, event.steps)
     if event.release:
         shop.set_variables(**event.release)
-        ran = shop.enter("up")
+        ran = shop.enter("up --timeout 60")
         _note(f"up exits with {ran.status}: {ran.said[-700:]}")
         if (ran.status != 0) != (event in HARMFUL):
             outcome.problems.append(f"up exits with {ran.status}")

@@ -21,7 +21,7 @@ from overweave.lab.waiting import wait_for
 PASSWORD = "tangerine-4711"
 PLACES = {"nginx": 1, "migrate": 1, "web": 12, "worker": 2, "db": 3}
 LISTED_VISITS = (
-    {"url": f"https://{SITE}:8443/", "status": 200, "contains": "Our books"},
+    {"url": f"https://{SITE}:8443/", "status": 200, "text": "Our books"},
     {"url": f"http://{SITE}:8080/style.css", "status": 200},
     {"url": f"http://{SITE}:8080/status", "status": 200},
 )
@@ -75,6 +75,7 @@ class Shop(Project):
     def __init__(self, bed: Bed) -> None:
         super().__init__(bed, "shop")
         self.variables = {"PASSWORD": PASSWORD, "WEB": "1", "WORKER": "1"}
+        self.fleet: tuple[str, ...] = self.hosts
 
     def mount_small_disks(self) -> None:
         """Give the database, the receipts and the worker's Docker file systems that can safely be filled."""
@@ -111,6 +112,15 @@ class Shop(Project):
         monitors = Monitors(self.bed)
         assert holds_within(monitors.are_green, 90), monitors.list_alarms()
 
+    def list_visits(self) -> None:
+        """Go on with an inventory that lists what must work."""
+        inventory = {
+            "hosts": {str(host.address): {"user": "root"} for host in self.bed.hosts},
+            "compose": [{"file": str(self.folder / "compose.yaml"), "visits": list(LISTED_VISITS)}],
+        }
+        self.fleet = "--inventory", str(self.bed.write("listed.yml", inventory))
+        self.enter("up").ok()
+
     def set_variables(self, **values: str) -> None:
         self.variables |= values
         self.write({".env": "".join(f"{name}={value}\n" for name, value in self.variables.items())})
@@ -121,13 +131,13 @@ class Shop(Project):
     def enter(self, command: str) -> CommandOutcome:
         """Type an `overweave` command in the project's folder, with the hosts, and agree to its question."""
         task, *words = shlex.split(command)
-        hosts = () if "-H" in words else self.hosts
+        hosts = () if "-H" in words or "--inventory" in words else self.fleet
         consent = ("--yes",) if task in ASKING_TASKS and "--yes" not in words else ()
         return self.type(task, *hosts, *consent, *words, seconds=240)
 
     def ask(self, command: str) -> CommandOutcome:
         """Run a command that needs no files of the project."""
-        return self.bed.run(*command.split(), *self.hosts)
+        return self.bed.run(*command.split(), *self.fleet)
 
     def visit(self) -> str:
         """Browse and order from another host, and return the first step that fails, or "" for none."""
