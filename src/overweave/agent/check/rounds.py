@@ -33,6 +33,7 @@ from overweave.agent.runtime.resolv_conf import HOST_RESOLV_CONFS, is_public_add
 from .expectations import UNTESTED, PolicyExpectations, find_policy_endpoint
 from .grace import GracePeriodTracker
 from .isolation import plan_isolation_probes
+from .listed_ports import ListedPortWatch
 from .measurements import (
     DISCARD_PORT,
     measure_egress_to_hosts,
@@ -85,6 +86,7 @@ class RoundRunner:
         self._kinds, self._proxies, self._grace = kinds, DockerProxyCache(), GracePeriodTracker()
         self._trials = PolicyTrialPlanner(settings.host, in_turns=in_turns)
         self._turns = itertools.count() if in_turns else None
+        self._listed_ports = ListedPortWatch()
         self.apply_settings(settings)
 
     def apply_settings(self, settings: ProbeSettings) -> None:
@@ -126,7 +128,7 @@ class RoundRunner:
             result = subject._replace(check=outcome.check, problem=outcome.problem, target_host=host)
             if probe:
                 result = result._replace(address=probe.address, port=probe.port)
-            results.append((result, young))
+            results.append((self._listed_ports.review_result(result), young))
         return self._grace.assign_states(results, self._settings.accepts, started)
 
     def _plan_measurements(

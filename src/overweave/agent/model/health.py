@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .comparison import PIN, Difference
 from .placement import Placement, ProjectRecord, StartOutcome
-from .visits import Visit
+from .visits import HUNG_UP, TLS_FAILURE, Visit
 from .vitals import UNKNOWN_CODE, Vitals
 
 if TYPE_CHECKING:
@@ -262,6 +262,11 @@ def _is_silence_harmless(visit: Visit, visits: Sequence[Visit]) -> bool:
     answer without a name, nor for each name on each port."""
     good = [other for other in visits if other.is_answered and other.container == visit.container]
     schemes = {other.scheme for other in good if (other.name, other.path) == (visit.name, visit.path)}
+    # The inventory says how visitors call this port. Another path says nothing about a page that fails.
+    named = [other for other in good if other.is_listed and other.name and other.port == visit.port]
+    is_turned_away = visit.answer.problem.startswith((HUNG_UP, TLS_FAILURE))
+    if not visit.name and any(o.path == visit.path or is_turned_away for o in named):
+        return True
     if visit.has_answered:
         # The route has been taken off plain HTTP.
         return visit.is_unrouted and visit.scheme == "http" and "https" in schemes
@@ -273,7 +278,10 @@ def _is_silence_harmless(visit: Visit, visits: Sequence[Visit]) -> bool:
 
 def _judge_certificate(visit: Visit, url: str, now: float) -> Iterator[tuple[str, bool, str]]:
     expiry, lifetime = visit.answer.expiry, visit.answer.lifetime
-    if expiry and expiry - now < min(EXPIRY_SECONDS, EXPIRY_SHARE * lifetime or EXPIRY_SECONDS):
+    if visit.answer.lacks_name and expiry >= now:
+        # Only a balancer that checks nothing takes a self-signed one, whatever its name.
+        yield CERTIFICATE, lifetime > 0, f"shows a certificate of another name at {url}"
+    elif expiry and expiry - now < min(EXPIRY_SECONDS, EXPIRY_SHARE * lifetime or EXPIRY_SECONDS):
         date = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(expiry))
         verb = "has expired" if expiry < now else "expires"
         yield CERTIFICATE, expiry < now, f"has a certificate for {url} that {verb} on {date}"

@@ -10,6 +10,9 @@ if TYPE_CHECKING:
 
 DEFAULT_PORTS = {"http": 80, "https": 443}
 SCHEMES = tuple(DEFAULT_PORTS)
+YOUNG_SECONDS = 30.0
+"""A container may still be starting for so long, whoever has started it."""
+HUNG_UP, TLS_FAILURE = "closes the connection without an answer", "fails in TLS"
 
 
 class ListedVisit(NamedTuple):
@@ -72,6 +75,7 @@ class Answer(NamedTuple):
     - ``has_text``: the body has the text that was looked for.
     - ``expiry``: the end of the certificate, in seconds since the epoch; 0 if that is unknown.
     - ``lifetime``: its length in seconds; 0 if it is self-signed, so that nothing is likely to renew it.
+    - ``lacks_name``: the certificate is for other names than the one that was asked for.
     """
 
     status: int = 0
@@ -79,6 +83,7 @@ class Answer(NamedTuple):
     has_text: bool = False
     expiry: float = 0
     lifetime: float = 0
+    lacks_name: bool = False
 
 
 class Visit(NamedTuple):
@@ -184,6 +189,7 @@ class VisitOrder(TypedDict, total=False):
     - ``sites``: also these; the fields of each `Site`.
     - ``settings``: by project, in place of the recorded ones.
     - ``is_patient``: a site that has never answered gets as much time as the others.
+    - ``samples_replicas``: repeat those that pass, if their project has replicas. One may be bad.
     """
 
     projects: list[str]
@@ -191,3 +197,4 @@ class VisitOrder(TypedDict, total=False):
     sites: list[list[Any]]
     settings: dict[str, VisitSettings]
     is_patient: bool
+    samples_replicas: bool

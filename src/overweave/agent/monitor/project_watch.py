@@ -25,18 +25,18 @@ from overweave.agent.model.health import (
 )
 from overweave.agent.model.placement import STATE_FOLDER, ProjectRecord, describe_damage
 from overweave.agent.model.records import LOCK_PATH, MAX_FIELD_ITEMS, MAX_TEXT_LENGTH, VISITS, Listing, Result
+from overweave.agent.model.visits import YOUNG_SECONDS, Visit
 from overweave.agent.project.state import read_records
 from overweave.agent.runtime.engine import EngineClient, EngineError
 from overweave.agent.visits.notes import MONITOR_FILE, TASKS_FILE, save_notes
+from overweave.agent.visits.repeats import VisitRepeater
 from overweave.agent.visits.visitor import Visitor
 
 from .sites import shorten_url
-from .visit_watch import VisitRepeater, VisitWatch
+from .visit_watch import VisitWatch
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
-
-    from overweave.agent.model.visits import Visit
 
 BLIND_SECONDS = 60
 """For so long, the last observation stands if the engine keeps silent about a container that it starts."""
@@ -135,14 +135,15 @@ class ProjectWatch:
         for project, record in records.items():
             ailments += judge_project(project, record, health, serving)
             ailments += self._judge_record(project, record, members)
-        ailments += self._judge_visits(health.visits)
+        ailments += self._judge_visits(health)
         self.witnesses = [*dict.fromkeys(_iter_witnesses(ailments, records, serving))][: 2 * MAX_ASKED_HOSTS]
         changing = [name for name, record in records.items() if _is_changing(record)]
         is_locked = any(ailment.is_error for ailment in ailments) and _is_locked_for_change()
         return self._excuses.excuse_errors(ailments, changing, time.monotonic(), is_locked=is_locked)
 
-    def _judge_visits(self, wanted: Sequence[Visit]) -> list[Ailment]:
-        self.visits = self._visit_watch.follow_visits(wanted)
+    def _judge_visits(self, health: HostHealth) -> list[Ailment]:
+        starting = {c.id for c in health.containers if c.uptime < YOUNG_SECONDS and not c.has_crashed}
+        self.visits = self._visit_watch.follow_visits(health.visits, starting)
         if self.visits:
             save_notes(MONITOR_FILE if self._keeps_notes else TASKS_FILE, self.visits, self._containers)
         return [ailment for _, ailment in judge_visits(self.visits, self._host, time.time())]

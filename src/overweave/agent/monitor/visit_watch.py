@@ -4,75 +4,20 @@ from __future__ import annotations
 
 import threading
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.visits import Visit
-from overweave.agent.visits.request import VISIT_SECONDS, make_visit
+from overweave.agent.visits.repeats import Standing, VisitRepeater
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Container, Sequence
 
 REPEAT_SECONDS, SILENT_REPEAT_SECONDS = 8, 60
 """The least time between two turns of a visit, and of one that has never had an answer."""
 MAX_TURNS = 16
 """So many visits have their turn at a time."""
-PAUSE_SECONDS = 1
-"""Between the requests of one turn."""
-MIN_FAILURES, MIN_FAILING_SECONDS = 3, 5
-"""What tells a fault from a blip."""
-MIN_PASSES = 8
-"""So many good answers in a row end a doubt or a fault. Every second request fails if a replica is bad."""
 FIRST_ANSWER_SECONDS = 0.3
 """How long a round waits for new visits, which spares it a repetition."""
-
-
-class Standing(NamedTuple):
-    """The answer that counts for a visit. ``is_from_change``: it has begun to fail during a change."""
-
-    visit: Visit
-    is_from_change: bool = False
-
-
-class VisitRepeater(NamedTuple):
-    """Repeats a visit until it is clear whether it fails."""
-
-    is_locked: Callable[[], bool]
-    make: Callable[[Visit], Visit] = make_visit
-    clock: Callable[[], float] = time.monotonic
-    sleep: Callable[[float], None] = time.sleep
-
-    def take_turn(self, visit: Visit, before: Standing | None) -> Standing:
-        """Return how a visit stands now. While that stays as it was, a turn is one request."""
-        started, made = self.clock(), self.make(visit)
-        if not (visit.is_listed or visit.has_answered):
-            return Standing(made)
-        if before and not before.visit.is_passed:
-            return self._confirm_recovery(made, before)
-        return Standing(made) if made.is_passed else self._confirm_failure(made, started)
-
-    def _confirm_recovery(self, made: Visit, before: Standing) -> Standing:
-        for _ in range(MIN_PASSES - 1):
-            if not made.is_passed:
-                break
-            self.sleep(PAUSE_SECONDS)
-            made = self.make(made)
-        return Standing(made) if made.is_passed else before._replace(visit=made)
-
-    def _confirm_failure(self, made: Visit, started: float) -> Standing:
-        failures, passes = 1, 0
-        while passes < MIN_PASSES:
-            self.sleep(PAUSE_SECONDS)
-            is_in_change = self.is_locked()
-            made = self.make(made)
-            if made.is_passed:
-                passes += 1
-                continue
-            failures, passes = failures + 1, 0
-            seconds = self.clock() - started
-            # A site that hangs takes long enough to fail twice.
-            if seconds >= (MIN_FAILING_SECONDS if failures >= MIN_FAILURES else 2 * VISIT_SECONDS):
-                return Standing(made, is_in_change)
-        return Standing(made)
 
 
 class VisitTrack:
@@ -102,12 +47,17 @@ class VisitWatch:
         self._tracks: dict[Visit, VisitTrack] = {}
         self._threads: list[threading.Thread] = []
 
-    def follow_visits(self, visits: Sequence[Visit]) -> list[Visit]:
-        """Start the turns that are due, and return those of the visits that have an answer, with that."""
+    def follow_visits(self, visits: Sequence[Visit], starting: Container[str] = ()) -> list[Visit]:
+        """Start the turns that are due, and return those of the visits that have an answer, with that.
+        ``starting`` has the IDs of the containers whose failures don't count yet."""
         self._forget_faults_of_ended_change()
         # One that a task has just found to answer is new, so an earlier silence does not turn into an error.
         self._tracks = {visit: self._tracks.get(visit) or VisitTrack() for visit in visits}
         self._start_due_turns()
+        for visit, track in self._tracks.items():
+            is_failing = track.standing and not track.standing.visit.is_passed
+            if is_failing and visit.container_id in starting and (visit.is_listed or visit.has_answered):
+                self._tracks[visit] = VisitTrack()
         made = [track.standing.visit for track in self._tracks.values() if track.standing]
         self.is_waiting = len(made) < len(self._tracks)
         return made

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 import socket
 import time
 
 from overweave.agent.linux.sockets import get_address_family
 from overweave.agent.model.records import is_ip
-from overweave.agent.model.visits import Answer, Visit, format_authority
+from overweave.agent.model.visits import HUNG_UP, TLS_FAILURE, Answer, Visit, format_authority
 
-from .certificates import read_validity
+from .certificates import lacks_name, read_validity
 
 USER_AGENT = "Overweave-visit"
 VISIT_SECONDS, MAX_BYTES = 10.0, 256 * 1024
 """For the whole visit, and the whole response."""
 BODY_SECONDS = 0.3
 """How long a body that nobody looks at is read. Servers log an error if a client hangs up at once."""
+STATUSES_WITHOUT_BODY = (204, 304)
 STATUS_LINE = re.compile(rb"HTTP/\d(?:\.\d)? ([1-9]\d\d)\b")
 END_OF_HEAD = re.compile(rb"\n\r?\n")
 LENGTH = re.compile(rb"\ncontent-length:[ \t]*(\d{1,18})")
@@ -42,11 +42,11 @@ def make_visit(visit: Visit, seconds: float = VISIT_SECONDS) -> Visit:
     except ConnectionRefusedError:
         problem = "refuses the connection"
     except ConnectionError:
-        problem = "closes the connection without an answer"
+        problem = HUNG_UP
     except OSError as e:
         # Of an error of TLS, only the reason is short.
         reason = str(getattr(e, "reason", "") or "").lower().replace("_", " ")
-        problem = f"fails in TLS: {reason}" if reason else f"can't be reached: {e.strerror or e}"
+        problem = f"{TLS_FAILURE}: {reason}" if reason else f"can't be reached: {e.strerror or e}"
     finally:
         exchange.close()
     return visit._replace(answer=exchange.answer._replace(problem=problem))
@@ -79,7 +79,10 @@ class Exchange:
             status, head = self._read_head()
         if not (visit.is_listed and visit.text):
             self._deadline = min(self._deadline, time.monotonic() + BODY_SECONDS)
-        body = self._read_body(head)
+        body, is_torn = (b"", False) if status in STATUSES_WITHOUT_BODY else self._read_body(head)
+        # A browser shows no such page. It follows a redirect without reading on.
+        if is_torn and status < 300:
+            raise NoAnswer(f"answers {status}, and breaks off before the end of the page")
         self.answer = self.answer._replace(status=status, has_text=visit.text.encode() in body)
 
     def close(self) -> None:
@@ -114,8 +117,10 @@ class Exchange:
         except ValueError:
             raise NoAnswer("has a name that TLS does not take") from None
         self._socket = secured
-        expiry, lifetime = read_validity(secured.getpeercert(binary_form=True) or b"")
-        self.answer = Answer(expiry=expiry, lifetime=lifetime)
+        certificate, name = secured.getpeercert(binary_form=True) or b"", self._visit.name
+        expiry, lifetime = read_validity(certificate)
+        is_wrong = bool(name) and not is_ip(name) and lacks_name(certificate, name)
+        self.answer = Answer(expiry=expiry, lifetime=lifetime, lacks_name=is_wrong)
 
     def _limit_time(self) -> socket.socket:
         """Return the socket, on which the next call ends by the deadline."""
@@ -146,21 +151,28 @@ class Exchange:
         head, self._buffer = self._buffer[: end.end()], self._buffer[end.end() :]
         return int(line[1]), head.lower()
 
-    def _read_body(self, head: bytes) -> bytes:
-        """Return as much of the body as arrives in time."""
+    def _read_body(self, head: bytes) -> tuple[bytes, bool]:
+        """Return as much of the body as arrives in time, and whether the server has cut it short."""
         length, is_chunked = LENGTH.search(head), CHUNKED.search(head)
         size = int(length[1]) if length and not is_chunked else MAX_BYTES
-        with contextlib.suppress(OSError):
+        has_hung_up = False
+        try:
             while len(self._buffer) < size and not (is_chunked and self._buffer.endswith(b"\n0\r\n\r\n")):
                 if not self._receive():
+                    has_hung_up = self._room > 0
                     break
-        return join_chunks(self._buffer) if is_chunked else self._buffer
+        except OSError as e:
+            has_hung_up = isinstance(e, ConnectionError)
+        if is_chunked:
+            body, is_whole = join_chunks(self._buffer)
+            return body, has_hung_up and not is_whole
+        return self._buffer, has_hung_up and bool(length)
 
 
-def join_chunks(data: bytes) -> bytes:
-    """Return the content of a body in chunks, which may be cut off."""
+def join_chunks(data: bytes) -> tuple[bytes, bool]:
+    """Return the content of a body in chunks, and whether its last chunk has come."""
     chunks, position = [], 0
     while (size := CHUNK_SIZE.match(data, position)) and int(size[1], 16):
         position = size.end() + int(size[1], 16)
         chunks.append(data[size.end() : position])
-    return b"".join(chunks)
+    return b"".join(chunks), bool(size)

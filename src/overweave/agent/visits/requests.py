@@ -9,7 +9,7 @@ from overweave.agent.project.project import HostProject
 from overweave.agent.project.state import read_records
 
 from .notes import TASKS_FILE, save_notes
-from .visitor import Visitor, make_visits
+from .visitor import Visitor, has_replicas, make_visits
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -20,8 +20,10 @@ if TYPE_CHECKING:
 def visit_sites(project: HostProject, order: VisitOrder) -> list[Visit]:
     """Make the visits of an order, and return them with their answers."""
     entries = project.engine.get("/containers/json?all=1")
-    visits = Visitor(project.engine).list_visits(read_records()[0], entries, order)
-    visits = make_visits(visits, is_patient=order.get("is_patient", False))
+    records = read_records()[0]
+    visits = Visitor(project.engine).list_visits(records, entries, order)
+    sampled = [name for name in records if order.get("samples_replicas") and has_replicas(records[name])]
+    visits = make_visits(visits, is_patient=order.get("is_patient", False), sampled=sampled)
     if visits:
         save_notes(TASKS_FILE, visits, {entry["Id"] for entry in entries})
     return visits

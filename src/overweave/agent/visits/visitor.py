@@ -11,6 +11,7 @@ from overweave.agent.project.state import get_label, get_name, is_of_service
 from .choice import Claim, VisitChooser
 from .entrances import ContainerReader, Entrance
 from .notes import read_notes
+from .repeats import VisitRepeater
 from .request import VISIT_SECONDS, make_visit
 from .routes import NGINX_PROXY
 
@@ -103,14 +104,23 @@ def _iter_attached(entries: Sequence[Any], networks: Collection[str]) -> Iterato
             yield get_label(entry, "project")
 
 
-def make_visits(visits: Sequence[Visit], *, is_patient: bool) -> list[Visit]:
-    """Return the visits with their answers. They are made side by side."""
+def has_replicas(record: ProjectRecord) -> bool:
+    """Return whether a service of a project has several hosts, or several containers on this one."""
+    is_spread = any(hosts[1:] for hosts in record["placement"]["services"].values())
+    return is_spread or any(last.get("replicas", 0) > 1 for last in record["started"].values())
+
+
+def make_visits(visits: Sequence[Visit], *, is_patient: bool, sampled: Collection[str] = ()) -> list[Visit]:
+    """Return the visits with their answers. They are made side by side, and those of the ``sampled`` projects
+    several times."""
     made, waiting = list(visits), iter(range(len(visits)))
 
     def work() -> None:
         for index in waiting:
             is_expected = is_patient or visits[index].is_listed or visits[index].has_answered
             made[index] = make_visit(visits[index], VISIT_SECONDS if is_expected else QUICK_SECONDS)
+            if made[index].is_passed and made[index].project in sampled:
+                made[index] = VisitRepeater().sample_replicas(made[index])
 
     threads = [threading.Thread(target=work, daemon=True) for _ in visits[:MAX_THREADS]]
     for thread in threads:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address
 
-from overweave.agent.model.records import REMOTE_PORT, Published, Result
+from overweave.agent.model.records import LISTED_PORT, REMOTE_PORT, Published, Result
 from overweave.core.ip import is_ipv6
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import choose_underlay_addresses
@@ -33,16 +33,17 @@ class ClosedPorts:
         the dropping rule in ``rules``, if one is found.
 
         Docker adds an accept rule for every port that it publishes. Unless that rule is missing, the drop
-        is attributed to a deliberate firewall: a rule on the host, or a security group in front of it.
+        is attributed to a deliberate firewall: a rule on the host, or a security group in front of it. The
+        port of a listed visit is never meant to close.
         """
-        if result.check != REMOTE_PORT:
+        if result.check not in (REMOTE_PORT, LISTED_PORT):
             return False
         first = min(self._find_dropping_rules(result, port), key=lambda drop: not drop.certain, default=None)
         if first is None:
-            return True
+            return result.check == REMOTE_PORT
         verb = "drops" if first.certain else "may drop"
         self.rules[result.target_id, result.port] = f"{describe_rule(first)} {verb} it"
-        return not (first.certain and is_docker_rule_missing(first))
+        return result.check == REMOTE_PORT and not (first.certain and is_docker_rule_missing(first))
 
     def _find_dropping_rules(self, result: Result, port: Published) -> list[PacketDrop]:
         """Return the target host's firewall rules that may drop a probe of this published port."""

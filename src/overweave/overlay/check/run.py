@@ -13,6 +13,7 @@ from overweave.agent.model.records import (
     FAILED,
     FORBIDDEN,
     ISOLATED,
+    LISTED_PORT,
     LOCAL_PORT,
     MESH_PORT,
     NOT_STARTED,
@@ -179,7 +180,8 @@ def _check_balancers(session: Session, failure_groups: Sequence[Failure]) -> lis
 def _append_dropping_rule(result: Result, rules: Mapping[tuple[str, int], str]) -> Result:
     """Return a failed probe of a published port with the firewall rule that drops it, if known, added to its
     message."""
-    rule = rules.get((result.target_id, result.port)) if result.check == REMOTE_PORT else None
+    is_remote = result.check in (REMOTE_PORT, LISTED_PORT)
+    rule = rules.get((result.target_id, result.port)) if is_remote else None
     return result._replace(problem=f"{result.problem}: {rule}") if rule else result
 
 

@@ -43,7 +43,14 @@ def order_second_visits(projects: Collection[str], before: Visits, first: VisitO
     ``before``, in the ``first`` order."""
     sites = [list(visit.site) for visit in list_passing(before, time.time())]
     spared = {name: found for name, found in first.get("settings", {}).items() if found["is_off"]}
-    return VisitOrder(projects=[*projects], sites=sites, settings=spared, is_patient=bool(first))
+    has_changed = bool(first)
+    return VisitOrder(
+        projects=[*projects],
+        sites=sites,
+        settings=spared,
+        is_patient=has_changed,
+        samples_replicas=has_changed,
+    )
 
 
 @frozen

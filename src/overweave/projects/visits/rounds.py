@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from overweave.agent.model.health import CERTIFICATE, judge_visits
 from overweave.agent.model.placement import VisitSettings, make_empty_settings
-from overweave.agent.model.visits import ListedVisit, Visit, VisitOrder
+from overweave.agent.model.visits import YOUNG_SECONDS, ListedVisit, Visit, VisitOrder
 from overweave.agent.visits.requests import read_logs, visit_sites
 from overweave.core.compose import WantedVisits
 from overweave.core.errors import UsageError
@@ -29,8 +29,6 @@ from .settings import apply_inventory
 
 BLIP_SECONDS = 3.0
 """For so long, any failure is tried again."""
-YOUNG_SECONDS = 30.0
-"""A container may still be starting for so long, whoever has started it."""
 FIRST_SECONDS = 15.0
 """How long a change waits for a new site."""
 RECOVERY_SECONDS = 120.0
@@ -91,7 +89,7 @@ class SiteCheck:
     def create(cls, session: Session, names: Collection[str] = (), seconds: float = 0) -> SiteCheck:
         """Return the check of some projects as they are, or of all."""
         entries = read_entries(session)
-        order = VisitOrder(settings=spare_projects(entries))
+        order = VisitOrder(settings=spare_projects(entries), samples_replicas=True)
         return cls(session, order | {"projects": [*names]} if names else order, entries, seconds=seconds)
 
     def judge_sites(self, projects: Projects, *, has_hope: bool = True) -> list[Finding]:

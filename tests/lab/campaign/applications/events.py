@@ -222,6 +222,7 @@ HANDWORK = (
     Event(
         "firewall rule shuts visitors out",
         [on(1, f"iptables -I {SHUT_OUT}")],
+        listed=True,
         by_hand=[on(1, f"iptables -D {SHUT_OUT}")],
     ),
     Event(

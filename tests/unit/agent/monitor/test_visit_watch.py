@@ -14,12 +14,10 @@ from overweave.agent.monitor.sites import MAX_SITES, list_site_figures
 from overweave.agent.monitor.state import STARTING, MonitorState, format_monitor_metrics
 from overweave.agent.monitor.visit_watch import (
     MAX_TURNS,
-    MIN_PASSES,
     REPEAT_SECONDS,
-    Standing,
-    VisitRepeater,
     VisitWatch,
 )
+from overweave.agent.visits.repeats import MIN_PASSES, Standing, VisitRepeater
 from overweave.agent.visits.request import VISIT_SECONDS
 
 KNOWN = Visit("shop", "web", "shop-web-4", "id", "0.0.0.0", 8080, 80, "http", has_answered=True)
@@ -81,6 +79,21 @@ def test_only_lasting_or_frequent_failures_make_a_site_fail(before, script, pass
     site = Site(script)
     standing = site.repeater.take_turn(KNOWN, Standing(before))
     assert (standing.visit.is_passed, site.requests) == (passes, requests)
+
+
+@pytest.mark.parametrize(
+    ("script", "passes"), [("o", True), ("ooox" + "o" * 8, True), ("ox" * 9, False), ("x", False)]
+)
+def test_samples_find_a_bad_replica_and_forgive_a_limit_on_the_rate(script, passes):
+    assert Site(script).repeater.sample_replicas(GOOD).is_passed == passes
+
+
+def test_failure_of_a_container_that_has_just_started_does_not_count_yet():
+    site = Site("x")
+    watch = VisitWatch(site.repeater)
+    run_round(watch, site)
+    assert (watch.follow_visits([KNOWN], {KNOWN.container_id}), watch.is_waiting) == ([], True)
+    assert run_round(watch, site) == [502]
 
 
 def test_port_that_has_never_answered_gets_a_request_a_minute():

@@ -4,7 +4,7 @@ import pytest
 
 from overweave.agent.model.health import CERTIFICATE, DAY_SECONDS, UNANSWERED, UNEXPECTED, judge_visits
 from overweave.agent.model.placement import make_empty_settings
-from overweave.agent.model.visits import Answer, ListedVisit, Route, Site, Visit
+from overweave.agent.model.visits import HUNG_UP, Answer, ListedVisit, Route, Site, Visit
 from overweave.agent.visits.choice import Claim, VisitChooser
 from overweave.agent.visits.entrances import Binding, Entrance, list_bindings
 from overweave.agent.visits.protocols import find_checked_ports
@@ -203,3 +203,17 @@ def test_certificate_of_a_listed_visit_is_judged(days, lifetime, found):
     answer = Answer(200, expiry=NOW + days * DAY_SECONDS, lifetime=lifetime * DAY_SECONDS)
     assert judge(WEB._replace(is_listed=True, answer=answer)) == found
     assert judge(WEB._replace(answer=answer)) == []
+
+
+@pytest.mark.parametrize(("lifetime", "is_error"), [(90, True), (0, False)])
+def test_certificate_of_another_name_is_an_error_unless_it_is_self_signed(lifetime, is_error):
+    answer = Answer(200, expiry=NOW + 60 * DAY_SECONDS, lifetime=lifetime * DAY_SECONDS, lacks_name=True)
+    assert judge(WEB._replace(is_listed=True, answer=answer)) == [(CERTIFICATE, is_error)]
+
+
+def test_server_may_begin_to_want_a_listed_name_and_still_not_fail_another_page():
+    listed = WEB._replace(is_listed=True, name="shop.test", path="/style.css", answer=Answer(200))
+    turned_away = WEB._replace(has_answered=True, answer=Answer(problem=HUNG_UP))
+    failing = turned_away._replace(answer=Answer(503))
+    assert judge(turned_away, listed) == judge(failing, listed._replace(path="/")) == []
+    assert judge(turned_away) == judge(failing, listed) == [(UNANSWERED, True)]

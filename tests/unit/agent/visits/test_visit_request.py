@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from overweave.agent.model.visits import Visit
-from overweave.agent.visits.certificates import read_validity
+from overweave.agent.visits.certificates import lacks_name, read_validity
 from overweave.agent.visits.request import MAX_BYTES, make_visit
 
 OK = b"HTTP/1.1 200 OK\r\n"
@@ -93,6 +93,24 @@ def test_visit_ends_whatever_the_server_sends(respond, answer):
         assert make_visit(visit, 60).describe_answer() == answer
 
 
+@pytest.mark.parametrize(
+    ("response", "is_answered"),
+    [
+        (OK + b"Content-Length: 9\r\n\r\nWel", False),
+        (OK + b"Transfer-Encoding: chunked\r\n\r\n3\r\nWel\r\n", False),
+        (OK + b"Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n", True),
+        (OK + b"Transfer-Encoding: chunked\r\n\r\n1\r\nW\r\n0\r\nTrailer: x\r\n\r\n", True),
+        (OK + b"Content-Length: 9999999\r\n\r\n" + b"x" * MAX_BYTES, True),
+        (b"HTTP/1.1 204 No Content\r\nContent-Length: 9\r\n\r\n", True),
+    ],
+    ids=["length", "chunks", "no chunk", "trailer", "beyond the limit", "no body"],
+)
+def test_page_that_breaks_off_is_no_answer(response, is_answered):
+    with serve(send(response)) as (visit, _):
+        made = make_visit(visit._replace(is_listed=True, text="Welcome"))
+    assert (made.is_answered, "breaks off" in made.describe_answer()) == (is_answered, not is_answered)
+
+
 def test_deadline_is_for_the_whole_visit():
     with serve(send_forever(OK, b"x", 0.02)) as (visit, _):
         assert make_visit(visit, 0.3).describe_answer() == "gives no answer within 0.3 s"
@@ -149,3 +167,21 @@ def test_validity_is_read_in_both_forms_of_time_and_never_raises():
     data = make_certificate(end, issuer="authority")[1].public_bytes(serialization.Encoding.DER)
     assert read_validity(data) == (end.timestamp(), 20000 * 86400)
     assert {read_validity(data[:length]) for length in range(60)} == {(0, 0)}
+
+
+def test_certificate_must_list_the_name_if_it_lists_any():
+    key, plain = make_certificate(end := datetime(2040, 1, 1, tzinfo=UTC))
+    names = x509.SubjectAlternativeName([x509.DNSName("Shop.test"), x509.DNSName("*.cdn.test")])
+    data = (
+        x509.CertificateBuilder(
+            plain.issuer, plain.subject, key.public_key(), 1, end - timedelta(days=9), end
+        )
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(names, critical=True)
+        .sign(key, hashes.SHA256())
+        .public_bytes(serialization.Encoding.DER)
+    )
+    asked = ("shop.test", "a.cdn.test", "www.shop.test", "cdn.test", "a.b.cdn.test")
+    assert [lacks_name(data, name) for name in asked] == [False, False, True, True, True]
+    assert not lacks_name(plain.public_bytes(serialization.Encoding.DER), "other.test")
+    assert not any(lacks_name(data[:length], "other.test") for length in range(150))

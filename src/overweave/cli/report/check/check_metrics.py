@@ -1,8 +1,8 @@
 """`overweave check` as metrics for node_exporter's textfile collector. Pure.
 
 The collector may read the files of a monitor and of a proof, too. So a metric that the monitor also has keeps
-its help text, and lacks its label ``host``; no metric has the name of a proof's. The number of series depends
-neither on the fleet nor on its containers.
+its help text, and lacks its label ``host``; no metric has the name of a proof's. The number of series does
+not depend on the containers, and grows with the fleet only where further hosts have sites.
 """
 
 from __future__ import annotations
@@ -11,13 +11,24 @@ from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime
 
+from overweave.agent.model.health import judge_visits
 from overweave.agent.model.records import ACCEPTED, FAILED, KINDS, PASSED, SUSPECT
+from overweave.agent.monitor.sites import list_site_figures, list_site_samples, shorten_url
 from overweave.agent.monitor.state import MAX_SERIES, METRIC_HELP, count_project_problems
 from overweave.cli.report.proof.prometheus import Sample, format_textfile
 from overweave.core.findings import Severity
 from overweave.overlay.check.verdict import CheckVerdict
 
-SHARED_WITH_MONITOR = ("healthy", "containers", "probes", "probe_failed", "ports_closed", "project_problems")
+SHARED_WITH_MONITOR = (
+    "healthy",
+    "containers",
+    "probes",
+    "probe_failed",
+    "ports_closed",
+    "project_problems",
+    "visit_ok",
+    "certificate_expiry_timestamp_seconds",
+)
 METRICS = {f"overweave_{name}": f"{METRIC_HELP[name]}." for name in SHARED_WITH_MONITOR} | {
     "overweave_check_findings": "Findings that the inventory does not accept.",
     "overweave_check_error": f"1 for each of the first {MAX_SERIES} findings that are errors.",
@@ -39,6 +50,7 @@ def format_check_metrics(
     samples: list[Sample] = [
         ("healthy", {}, bool(result and result.healthy)),
         *(_list_verdict_samples(result, complete=not reason) if result else ()),
+        *(_list_visit_samples(result, ended_at.timestamp()) if result else ()),
         *([("check_incomplete", {"reason": reason}, 1)] if reason else ()),
         ("check_seconds", {}, round(result.seconds, 3) if result else 0),
         ("check_timestamp_seconds", {}, ended_at.timestamp()),
@@ -72,3 +84,16 @@ def _list_verdict_samples(result: CheckVerdict, *, complete: bool) -> Iterator[S
     for finding in result.errors[:MAX_SERIES]:
         yield "check_error", {"check": finding.check, "where": finding.where}, 1
     yield "check_proof_green", {}, bool(complete and result.proof and result.proof.green)
+
+
+def _list_visit_samples(result: CheckVerdict, now: float) -> Iterator[Sample]:
+    """Yield the samples of each host's sites. One fails only if its error is not accepted."""
+    errors = {(found.host, found.check, *found.containers) for found in result.errors}
+    for host, visits in result.visits.items():
+        failed_urls = {
+            shorten_url(ailment.path)
+            for _, ailment in judge_visits(visits, host, now)
+            if ailment.is_error and (host, ailment.check, ailment.alias, ailment.container) in errors
+        }
+        for name, series in list_site_samples(list_site_figures(visits, host, failed_urls)).items():
+            yield from ((name, {**dict(labels), "target_host": host}, value) for labels, value in series)

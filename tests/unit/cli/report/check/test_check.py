@@ -25,6 +25,8 @@ from tests.unit.cli.report.fleets import (
 )
 from tests.unit.cli.report.proof.test_html import ParsedPage
 
+from overweave.agent.model.health import UNANSWERED
+from overweave.agent.model.visits import Answer, Visit
 from overweave.agent.monitor import state
 from overweave.cli.report.check import check_junit, check_metrics, check_page, check_text
 from overweave.cli.report.proof import prometheus
@@ -163,8 +165,31 @@ def test_junit_cases_of_unreachable_host_are_failed_or_skipped_never_passed():
     ] * 5
 
 
+def add_sites(verdict, *, is_accepted=False):
+    """Return a verdict in which the first host has a site that fails, and a listed one that passes."""
+    site = Visit("shop", "web", "shop-web-4", "id", "0.0.0.0", 80, 80, "http", has_answered=True)
+    listed = site._replace(scheme="https", port=443, name="shop.test", is_listed=True)
+    visits = [site._replace(answer=Answer(502)), listed._replace(answer=Answer(200, expiry=4e9))]
+    found = replace(
+        error(UNANSWERED, "it answers 502", host="host1"), containers=("shop-web-1", "shop-web-4")
+    )
+    findings = verdict.findings if is_accepted else (*verdict.findings, found)
+    return replace(verdict, findings=findings, visits={"host1": visits})
+
+
+@pytest.mark.parametrize(("is_accepted", "failing"), [(False, {"http://host1/": 0}), (True, {})])
+def test_metrics_name_each_site_unless_its_error_is_accepted(is_accepted, failing):
+    verdict = add_sites(make_healthy_verdict(), is_accepted=is_accepted)
+    found = parse_metric_families(check_metrics.format_check_metrics(verdict, "shop", REPORT_TIME))
+    assert {s.labels["url"]: s.value for s in found["visit_ok"].samples} == {
+        "https://shop.test/": 1,
+        **failing,
+    }
+    assert [sample.value for sample in found["certificate_expiry_timestamp_seconds"].samples] == [4e9]
+
+
 def test_check_metric_definitions_do_not_conflict_with_other_prometheus_exports():
-    broken = make_broken_verdict()
+    broken = add_sites(make_broken_verdict())
     broken = replace(broken, findings=(*broken.findings, error("placement.crashing", "web keeps crashing")))
     check_families = parse_metric_families(
         check_metrics.format_check_metrics(broken, "shop", REPORT_TIME, reason="unreachable")
