@@ -159,7 +159,6 @@ def test_spread_projects_return_to_plain_compose_with_their_data_and_without_our
     blog.await_orders("a")
     print(blog.up("--dry-run").out)  # TMP
     blog.up(seconds=600).ok()
-    blog.fab("restart", "proxy", "--yes").ok()
     shop.up(*shop.place(db=1, app=2, proxy=1), "--start-empty=db", "--start-empty=app", seconds=600).ok()
     shop.await_orders("a")
     blog.up(*blog.place(db=2, app=2), "--move-data", seconds=600).ok()

@@ -28,6 +28,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.needed_subnets import NeededSubnet
 
 from .parents import ParentFacts
+from .substitutes import advise_on_name
 
 MAC_FILTERING_HYPERVISORS = {
     "vmware": "its port group needs promiscuous mode, MAC address changes and forged transmits",
@@ -66,7 +67,7 @@ def check_declared_networks(facts: FleetFacts, parents: Mapping[str, ParentFacts
                 "networks.name",
                 f"a {backend.traits.noun} can't have a network called {network.name}",
                 matters=rule,
-                fix=f"give it another name in the {'Compose file' if network.project else 'inventory'}",
+                fix=advise_on_name(network),
             )
         elif (
             network.project

@@ -25,6 +25,7 @@ from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
 
 from .adoption import describe_external_network, keep_fixed_addresses
+from .substitutes import require_valid_external_name
 
 
 @frozen
@@ -96,6 +97,7 @@ def add_selected_networks(
         if (entry := listed.get(name)) and entry.is_fleet_wide:
             wanted[name] = _keep_network(spanning[name], fleet.names, entry) if name in spanning else entry
         elif name in selection.external or name in absent:
+            require_valid_external_name(facts, name, selection.projects)
             wanted[name] = describe_external_network(facts, name)
         elif name not in spanning and not entry:
             notes += _advise_on_external_network(facts, name)

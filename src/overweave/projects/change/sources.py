@@ -19,6 +19,7 @@ from overweave.projects.releases.parts import PartReader
 from overweave.projects.survey.facts import find_placement, survey_project
 
 from .model import Checkout, Kept
+from .substitutes import fit_network_names
 
 
 def read_checkout(
@@ -26,7 +27,8 @@ def read_checkout(
 ) -> tuple[Bundle | None, Wishes]:
     """Return the project without the services whose hosts are all ``away``, or None if none is left, and the
     places that the inventory and the command line wish."""
-    bundle, listed = project.bundle, {n: hosts for n, hosts in project.places.items() if n not in typed}
+    bundle = fit_network_names(session, project.bundle)
+    listed = {name: hosts for name, hosts in project.places.items() if name not in typed}
     if not away:
         return bundle, {**listed, **typed}
     last = find_placement(survey_project(session, bundle.name))
@@ -41,7 +43,7 @@ def read_checkout(
     if not (others := [name for name in bundle.services if name not in absent]):
         return None, wishes
     reading = replace(project.reading, services=others, adds_dependencies=False)
-    part = read_bundle(project.source, session.wanted.names, reading)
+    part = fit_network_names(session, read_bundle(project.source, session.wanted.names, reading))
     return replace(part, fleet_socket=bundle.fleet_socket, socket_option=bundle.socket_option), wishes
 
 
@@ -66,6 +68,7 @@ def read_kept(
         return None
     read = {name for part in parts for name in part.services}
     bundle = merge_parts(parts, unselected=sorted({*names, *project.left} - read))
+    bundle = fit_network_names(session, bundle)
     if project.fleet_socket is None:
         return bundle
     return replace(bundle, fleet_socket=tuple(read.intersection(project.fleet_socket)))

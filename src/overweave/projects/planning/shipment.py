@@ -29,6 +29,7 @@ from overweave.agent.model.shipping import (
     list_writable,
 )
 from overweave.core.errors import Refused
+from overweave.networks.declared.substitutes import is_substitute
 from overweave.projects.reading.local_files import LocalFile, Tree
 from overweave.projects.reading.model import (
     ENV_FILE,
@@ -162,11 +163,16 @@ def pack_services(
         name: [
             *_override_service(part, name, record, anonymous),
             *_override_dependencies(bundle, name, present),
+            *_keep_qualified_names(part, name),
         ]
         for name in own
     }
     override = _render_override(part, changes, held["services"])
-    override += _render_resources(part, _override_volumes(part, own, record, anonymous), held)
+    resources = {
+        "volumes": _override_volumes(part, own, record, anonymous),
+        "networks": _override_networks(part, held.get("networks", {})),
+    }
+    override += _render_resources(part, resources, held)
     files = [*(RENAMED.get(path, path) for path in part.files), OVERRIDE_FILE]
     for path, text in {
         OVERRIDE_FILE: override,
@@ -214,11 +220,34 @@ def _override_volumes(
     return volumes
 
 
-def _render_resources(bundle: Bundle, volumes: Mapping[str, object], held: Mapping[str, Any]) -> str:
-    """Return the sections with our ``volumes``, and with the held resources that the user's files lack."""
+def _override_networks(bundle: Bundle, held: Mapping[str, Any]) -> dict[str, object]:
+    """Return the entries of `networks:` that have another name on the hosts, also among the ``held``."""
+    names = {key: network.get("name") for key, network in held.items()} | dict(bundle.summary.network_names)
+    return {
+        key: {"name": name}
+        for key, name in names.items()
+        if key in bundle.resources["networks"] and is_substitute(name, bundle.name, key)
+    }
+
+
+def _keep_qualified_names(bundle: Bundle, name: str) -> Iterator[str]:
+    """Yield the aliases by which SERVICE.NETWORK still resolves on the networks that have another name."""
+    aliases = {
+        key: {"aliases": [f"{name}.{bundle.name}_{key}"]}
+        for key, network in bundle.summary.network_names.items()
+        if network in bundle.services[name].networks and is_substitute(network, bundle.name, key)
+    }
+    if aliases:
+        yield f"networks: {_to_yaml(aliases)}"
+
+
+def _render_resources(
+    bundle: Bundle, ours: Mapping[str, Mapping[str, object]], held: Mapping[str, Any]
+) -> str:
+    """Return the sections with our entries, and with the held resources that the user's files lack."""
     text = ""
     for section, keys in bundle.resources.items():
-        own = volumes if section == "volumes" else {}
+        own = ours.get(section, {})
         entries = [f"  {json.dumps(key)}: {_to_yaml(value)}\n" for key, value in own.items()]
         entries += (
             _render_resolved(key, value) + "\n"
