@@ -14,14 +14,14 @@ from tests.lab.bed import CHECKOUT
 from tests.lab.marks import CURRENT
 from tests.lab.pages import parse_page_steps
 from tests.lab.projects import SERVER, Project
-from tests.lab.swarms import create_swarm_bed
+from tests.lab.swarms import create_swarm_bed, run_idle_container
 
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
-DRAIN, DOWN, START, *DESTROY = parse_page_steps((CHECKOUT / "docs/leave.md").read_text())
+DRAIN, DOWN, *DESTROY, START = parse_page_steps((CHECKOUT / "docs/leave.md").read_text())
 COMPOSE = """\
 services:
   db:
@@ -177,16 +177,14 @@ def test_spread_projects_return_to_plain_compose_with_their_data_and_without_our
         shop.hand_over(shop.follow(DOWN, "--yes"))
     blog.await_orders("a", "b", "c")
     blog.hand_over(blog.follow(DOWN, "--yes"))
+    assert "nothing to do" in shop.fab("down", "--files", "--yes").ok().out
+    for step in DESTROY:
+        shop.follow(step, "--yes")
     for site in (shop, blog):
         assert "WARN" not in site.on(1, f"{site.translate(START.command)} 2>&1").upper()
+
     shop.await_orders("a", "b", "c")
     blog.await_orders("a", "b", "c", "d")
-    with shop.expect_restarts():
-        assert "nothing to do" in shop.fab("down", "--files", "--yes").ok().out
-        for step in DESTROY:
-            shop.follow(step, "--yes")
-
-    assert shop.visit("d") == ["a", "b", "c", "d"] * 3
     assert {host.name: find_traces(bed, host.name) for host in bed.hosts} == {"host1": [], "host2": []}
     assert (find_secrets(bed, "host2"), bed.do("host2", "docker volume ls -q")) == ([], "")
     # Plain Compose has the secrets in the user's folders, and in the settings of its two containers.
@@ -204,7 +202,14 @@ def test_files_go_after_down_and_destroy_and_what_plain_compose_runs_stays(bed):
     wiki.on(2, "docker compose exec -T web sh -c 'echo text > /www/page'")
     wiki.type("drain", second, "--to", first, "--move-data", "--yes", *wiki.hosts, seconds=600).ok()
     wiki.fab("down", "--yes").ok()
-    assert "down -p wiki" in (said := wiki.type("destroy-overlay", "--yes", *wiki.hosts).ok().out), said
+    bed.do("host2", "docker network create own")
+    for name in ("one", "two"):
+        run_idle_container(bed, "host2", name, "--network own")
+    said = wiki.type("destroy-overlay", "--yes", *wiki.hosts).ok().out
+    assert "down -p wiki" in said
+    call = "docker exec one ping -c 1 two"
+    bed.do("host2", f"! {call}")
+    bed.do("host2", re.findall("`(docker restart .*)`", said)[-1] + f" && {call}")
     assert wiki.on(2, "ls /srv/overweave/.state").split().count("drained") == 0
     bed.machine("cp", "-a", str(wiki.folder), f"/proc/{bed.hosts[0].pid}/root/opt/")
     wiki.on(1, "cd /opt/wiki; docker compose up -d")

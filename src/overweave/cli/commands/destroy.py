@@ -16,6 +16,7 @@ from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import HOSTS, Options
 from overweave.cli.execution.runner import find_fleet_host, start_run
 from overweave.cli.execution.session import Progress, confirm, load_task_fleet, refuse_if_alive
+from overweave.cli.report.plan_text import render_lost_names
 from overweave.core.errors import OverweaveError, Unreachable, UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import find_unresponsive_hosts
@@ -83,6 +84,8 @@ def destroy_overlay(c: FleetContext, options: Options = DESTROY_OPTIONS, dead: s
         confirm(" ".join([*question, *describe_deleted(plan)]), yes=options.yes)
         destroy.tear_down(session, plan, make)
         run.print(f"the overlay is removed from {hosts}; Docker stays installed")
+        for warning in render_lost_names(facts, plan):
+            run.print(warning)
         if (store := session.fleet.store).external:
             run.print(
                 f"what engines have written under docker/ stays in the Consul at {store.external_endpoint}: "

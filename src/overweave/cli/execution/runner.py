@@ -71,12 +71,23 @@ class TaskRun:
         if not (files or self.session.fleet.compose):
             return ()
         from overweave.inventory.compose.read import read_projects
+        from overweave.networks.declared.substitutes import (
+            find_used_substitutes,
+            list_substitutes,
+            rename_networks,
+        )
+        from overweave.overlay.gather import gather_facts
 
         from .projects import list_all_sources
 
         self.progress("", Activity("reading the Compose files"))
         sources = list_all_sources(self.session.fleet, files)
-        return self.note_projects(read_projects(sources, self.session.fleet.names))
+        projects = self.note_projects(read_projects(sources, self.session.fleet.names))
+        if not any(map(list_substitutes, projects)):
+            return projects
+        # Only `up` can tell Compose another name, so other tasks take none that it has not given.
+        facts = self.gather(gather_facts)
+        return tuple(rename_networks(project, find_used_substitutes(facts, project)) for project in projects)
 
     def note_projects(self, projects: tuple[ComposeProject, ...]) -> tuple[ComposeProject, ...]:
         """Let ``backend: auto`` know what the projects need, and return them."""
@@ -108,7 +119,9 @@ class TaskRun:
         from overweave.cli.report import findings_text, plan_text
 
         return Group(
-            *findings_text.render_findings(findings), plan_text.render_plan(plan, self.session.fleet.names)
+            *findings_text.render_findings(findings),
+            plan_text.render_plan(plan, self.session.fleet.names),
+            *plan_text.render_lost_names(self.session.found, plan),
         )
 
     def print(self, renderable: RenderableType) -> None:

@@ -87,7 +87,8 @@ def take_down(run: TaskRun, selection: Selection, removal: Removal) -> None:
     has_containers = not leavings or any(
         s.containers for found in leavings for s in found.own_states.values()
     )
-    removed = f"the {' and '.join(['containers'] * has_containers + removal.extras)} of {', '.join(names)}"
+    *first, last = ["containers"] * has_containers + removal.extras
+    removed = f"the {' and '.join(filter(None, (', '.join(first), last)))} of {', '.join(names)}"
     question = f"{removed[0].upper()}{removed[1:]} are removed."
     if removal.files:
         question += " That ends their releases and deletes their old copies for good; the data in use stays."
