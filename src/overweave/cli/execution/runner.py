@@ -82,18 +82,22 @@ class TaskRun:
 
         self.progress("", Activity("reading the Compose files"))
         sources = list_all_sources(self.session.fleet, files)
-        projects = self.note_projects(read_projects(sources, self.session.fleet.names))
+        self._note_routed_feature(projects := read_projects(sources, self.session.fleet.names))
         if not any(map(list_substitutes, projects)):
             return projects
         # Only `up` can tell Compose another name, so other tasks take none that it has not given.
         facts = self.gather(gather_facts)
         return tuple(rename_networks(project, find_used_substitutes(facts, project)) for project in projects)
 
-    def note_projects(self, projects: tuple[ComposeProject, ...]) -> tuple[ComposeProject, ...]:
-        """Let ``backend: auto`` know what the projects need, and return them."""
+    def note_projects(self, projects: tuple[ComposeProject, ...]) -> None:
+        """Let ``backend: auto`` know what the projects of `up` need."""
+        from overweave.networks.declared.substitutes import spare_backend_choice
+
+        self._note_routed_feature(map(spare_backend_choice, projects))
+
+    def _note_routed_feature(self, projects: Iterable[ComposeProject]) -> None:
         feature = next(filter(None, (project.routed_feature for project in projects)), "")
         self.session.continue_with(replace(self.session.fleet, routed_feature=feature))
-        return projects
 
     def update_translations(self, plan: Plan, *, without: str = "") -> None:
         """Tell the projects' clients the addresses that an applied plan may have changed. ``without`` is a
