@@ -140,6 +140,15 @@ def test_whole_mounted_project_is_handed_over_without_the_files_for_compose(shop
     assert list_traces(shop) == []
 
 
+def test_image_that_has_run_under_our_name_stays_and_is_named(shop):
+    shop.start().b.engine.images["db-volume"] = "sha256:" + "0" * 60 + "da7a"
+    shop.up("--place=db=b --move-data")
+    image = shop.find(shop.b).image_id
+    assert f"`docker tag {image} db-volume`" in leave(shop)
+    assert "kept-" not in json.dumps(shop.b.engine.answer("/images/json"))
+    assert shop.b.engine.answer(f"/images/{image}/json")
+
+
 def test_file_that_is_written_after_the_plan_stays(shop):
     steps = list_steps(survey(shop.start()))
     shop.a.do(f"echo new > {TOP}/www/upload")

@@ -228,3 +228,18 @@ def test_files_go_after_down_and_destroy_and_what_plain_compose_runs_stays(bed):
         bed.do(step.host, step.command)
     assert {host.name: find_traces(bed, host.name) for host in bed.hosts} == {"host1": [], "host2": []}
     assert (find_secrets(bed, "host2"), bed.do("host2", "docker volume ls -q")) == ([], "")
+
+
+def test_volume_that_is_bound_to_a_folder_follows_it(bed):
+    logs = Project(bed, "logs")
+    bound = "{driver_opts: {type: none, o: bind, device: '${PWD}/www'}}"
+    services = "services: {web: {<<: *server, volumes: ['www:/www']}}\n"
+    logs.write(
+        {"compose.yaml": f"{SERVER}{services}volumes: {{www: {bound}}}", "www/index.html": "shipped\n"}
+    )
+    logs.type("up", "--yes", *logs.hosts, environment={"PWD": str(logs.folder)}, seconds=600).ok()
+    logs.on(1, "docker compose exec -T web sh -c 'echo written > /www/page'")
+    bed.machine("cp", "-a", str(logs.folder), f"/proc/{bed.hosts[0].pid}/root/opt/")
+    logs.fab("down", "--files", "--networks", "--data-to=/opt/logs", "--yes").ok()
+    script = "cd /opt/logs; docker compose up -d; docker compose exec -T web cat /www/index.html /www/page"
+    assert logs.on(1, f"test ! -e /srv/overweave; {script}").split() == ["shipped", "written"]

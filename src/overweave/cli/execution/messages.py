@@ -8,6 +8,7 @@ import shutil
 import sys
 import textwrap
 from pathlib import Path
+from typing import TextIO
 
 from overweave.core.errors import FleetError, OverweaveError
 from overweave.core.grouping import group_by_key
@@ -48,10 +49,10 @@ def format_for_stderr(message: str) -> str:
     return "\n".join(wrap_line(line, shutil.get_terminal_size().columns) for line in safe.split("\n"))
 
 
-def shorten_path(path: Path) -> str:
-    """Return a local path for stderr. A terminal gets ``~`` for the home folder, so that it fits."""
+def shorten_path(path: Path, stream: TextIO) -> str:
+    """Return a local path for a stream. A terminal gets ``~`` for the home folder, so that it fits."""
     home = Path(os.path.expanduser("~"))
-    is_short = sys.stderr.isatty() and home.parent != home and path.is_relative_to(home)
+    is_short = stream.isatty() and home.parent != home and path.is_relative_to(home)
     return f"~/{path.relative_to(home)}" if is_short else str(path)
 
 

@@ -250,6 +250,6 @@ def open_run_log(task: str, warn: Progress, *, may_change: bool = False) -> Iter
         failed = code not in (0, UsageError.exit_code)
         log.end(failed=failed)
         if log.path and failed:
-            e.add_note(f"log: {shorten_path(log.path)}")
+            e.add_note(f"log: {shorten_path(log.path, sys.stderr)}")
         raise
     log.end(failed=False)

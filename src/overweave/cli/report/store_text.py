@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from overweave.backends.cluster_store.backup.format import BackedUpNetwork, Back
 from overweave.backends.cluster_store.facts.backups import StoredBackup
 from overweave.backends.cluster_store.facts.consul import RaftState
 from overweave.backends.cluster_store.store_status import EngineRegistration, ServerStatus, StoreState
+from overweave.cli.execution.messages import shorten_path
 from overweave.core.model import Store
 
 from .findings_text import render_health_label
@@ -121,7 +123,6 @@ def render_backup_list(by_host: Mapping[str, Sequence[StoredBackup]], folder: st
 
 
 def render_restore_result(previous_backup: Path | None, seconds: float) -> Text:
-    backup_note = (
-        f"the store as it was: {previous_backup}" if previous_backup else "there was no store to back up"
-    )
+    path = previous_backup and shorten_path(previous_backup, sys.stdout)
+    backup_note = f"the store as it was: {path}" if path else "there was no store to back up"
     return Text(f"the store is restored, in {seconds:.1f} s; {backup_note}")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import io
 import os
 from pathlib import Path
@@ -58,10 +57,10 @@ def test_table_of_data_gives_way_to_a_long_path():
 def test_terminal_gets_the_log_from_the_home_folder_and_on_a_line_that_fits(monkeypatch):
     monkeypatch.setenv("HOME", "/home/ops")
     log = Path("/home/ops/.local/state/run.log")
-    assert shorten_path(log) == str(log)
+    assert shorten_path(log, io.StringIO()) == str(log)
     leader, follower = os.openpty()
-    with open(leader), open(follower, "w") as terminal, contextlib.redirect_stderr(terminal):
-        assert shorten_path(log) == "~/.local/state/run.log"
+    with open(leader), open(follower, "w") as terminal:
+        assert shorten_path(log, terminal) == "~/.local/state/run.log"
     assert wrap_line("log: ~/.local/state/run.log", 23) == "log:\n~/.local/state/run.log"
 
 
