@@ -42,6 +42,8 @@ from overweave.agent.leaving.remains import survey_remains
 from overweave.agent.leaving.removal import forget_project, remove_own_files, remove_project_folder
 from overweave.agent.readiness.waiting import await_services
 from overweave.agent.readiness.watching import watch_services
+from overweave.agent.staging.lent_tags import keep_images, return_tags
+from overweave.agent.staging.staged_data import provide_data
 from overweave.agent.visits.requests import read_logs, visit_sites
 
 from .console import attach_docker
@@ -153,6 +155,9 @@ WRITING: tuple[Any, ...] = (
     receive_archive,
     place_copy,
     accept_copy,
+    provide_data,
+    keep_images,
+    return_tags,
     create_services,
     start_services,
     await_services,

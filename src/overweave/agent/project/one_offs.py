@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.images.identity import inspect_image
 from overweave.agent.model.releases import make_release_tag
+from overweave.agent.staging.staged_data import note_written_data
+from overweave.agent.staging.staged_files import Staging, stage_files
 
 from .console import attach_program
 from .frames import Failure
@@ -47,9 +49,11 @@ def run_service(
     command: list[str],
     size: list[int] | None,
     variables: dict[str, str],
+    staging: Staging | None = None,
 ) -> int:
     """Run `docker compose run` with these options, and return its exit code. An ``image`` replaces that in
-    the files. The other arguments are as in `attach_docker`. If the tool goes, so does the container."""
+    the files. These are the user's if there is a ``staging``, and else the release's. The other arguments are
+    as in `attach_docker`. If the tool goes, so does the container."""
     # Old versions of Compose take no env file here. Those that would steer Compose itself hold no secret.
     hidden = {n: v for n, v in variables.items() if n not in ENVIRONMENT and not n.startswith("COMPOSE_")}
     passed = [f"--env={name}" if name in hidden else f"--env={name}={variables[name]}" for name in variables]
@@ -64,12 +68,19 @@ def run_service(
         *passed,
     ]
     with contextlib.ExitStack() as stack:
-        if image:
-            lines = [f"image: {json.dumps(image)}", "pull_policy: never"]
-            hidden.update(stack.enter_context(override_services(project, {service: lines})))
-        words[:0] = stack.enter_context(project.prepare_compose())
+        if staging:
+            stack.callback(note_written_data, project.name, staging["data"])
+            folder, files = stack.enter_context(stage_files(project, staging, service, image))
+            hidden.update(files)
+            words[:0] = "docker", "compose"
+        else:
+            if image:
+                lines = [f"image: {json.dumps(image)}", "pull_policy: never"]
+                hidden.update(stack.enter_context(override_services(project, {service: lines})))
+            folder = project.compose_folder
+            words[:0] = stack.enter_context(project.prepare_compose())
         try:
-            return attach_program([*words, "--", service, *command], size, project.compose_folder, hidden)
+            return attach_program([*words, "--", service, *command], size, folder, hidden)
         except BaseException:
             _remove_containers([container])
             raise

@@ -26,6 +26,7 @@ from overweave.agent.model.releases import (
     make_release_tag,
     spell_former_tag,
 )
+from overweave.agent.staging.staged_files import remove_stagings
 
 from .project import HostProject, run_program
 from .snapshots import prune_snapshots
@@ -70,6 +71,7 @@ def remove_releases(project: HostProject) -> None:
     record = project.record
     record["history"] = make_empty_history()
     shutil.rmtree(project.releases_folder, ignore_errors=True)
+    remove_stagings(project)
     named = (*record["own_images"].values(), *record["pulled_images"].values())
     _prune_images(project, set(), {name for names in named for name in names})
 

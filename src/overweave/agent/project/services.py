@@ -84,7 +84,7 @@ def start_services(
     rolling = {name: order for name, order in rolling.items() if name not in restarted}
     record["started"].update(services)
     record["deployed"] = deployed
-    _claim_data(project, data, named)
+    claim_data(project, data, named)
     outdated = former.keys() & {*record["outdated"]}
     # With other settings, a network that the files lack may be one that they had.
     starter = Starter(project, no_deps=no_deps, further={n: broken[n] for n in unchanged & broken.keys()})
@@ -140,7 +140,7 @@ def _list_ids(project: HostProject, services: Collection[str]) -> dict[str, set[
     return ids
 
 
-def _claim_data(project: HostProject, keys: Sequence[str], named: Sequence[str]) -> None:
+def claim_data(project: HostProject, keys: Sequence[str], named: Sequence[str]) -> None:
     """Mark the data that services are about to get as this host's own."""
     record = project.record
     for key in keys:
@@ -164,7 +164,7 @@ def create_services(
     """Give services their containers as `start_services` does, and start none."""
     for name, wanted in services.items():
         wanted["inputs"] = digest_inputs(project, **inputs[name])
-    _claim_data(project, data, named)
+    claim_data(project, data, named)
     clear_leftovers(project, services)
     Starter(project, no_deps=True).run_compose(services, "--no-start")
     project.record["started"].update(services)

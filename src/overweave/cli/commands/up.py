@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from rich.text import Text
+
 from overweave.cli.execution.changes import (
     INSTRUCTION_HELP,
     INSTRUCTIONS,
@@ -14,10 +16,17 @@ from overweave.cli.execution.changes import (
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.inventory_file import DEFAULT_INVENTORY
 from overweave.cli.execution.options import Options, exit_unless
-from overweave.cli.execution.projects import PROJECT_HELP, Selection, choose_sources
+from overweave.cli.execution.output_files import STDOUT
+from overweave.cli.execution.projects import (
+    PROJECT_HELP,
+    Selection,
+    choose_sources,
+    describe_separate_projects,
+)
 from overweave.cli.execution.runner import start_run
 from overweave.cli.execution.saved_inventory import has_inventory, offer_inventory
 from overweave.cli.execution.session import Progress, load_task_fleet
+from overweave.cli.report import terminal
 from overweave.core.protocols import Activity
 from overweave.inventory.compose.text import ComposeError
 from overweave.inventory.compose.variables import UnsetVariable
@@ -88,7 +97,10 @@ def up(
     progress = Progress()
     wanted = load_task_fleet(c, options.inventory, progress)
     progress("", Activity("reading the Compose files"))
-    sources = choose_sources(wanted, Selection(compose, project, env_file, profile))
+    selection = Selection(compose, project, env_file, profile)
+    if line := describe_separate_projects(wanted, selection):
+        terminal.console(stderr=STDOUT in options.files.values()).print(Text(line, "yellow"), soft_wrap=True)
+    sources = choose_sources(wanted, selection)
     if fetch_files:
         # Imported late: a project needs it once.
         from overweave.cli.execution.host_files import fetch_host_files

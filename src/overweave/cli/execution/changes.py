@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import shlex
+import sys
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -113,6 +114,8 @@ class _Dialogue:
         asks_own = is_first and any(project.changes for project in planned.projects)
         question = planned.change.question if asks_own else ""
         stopped = [(name, s.host) for s in new.steps if isinstance(s, ServiceStep) for name in s.restarts]
+        if asks_own and not (question or stopped):
+            question = _ask_about_overbuilt(planned)
         ask = asking(
             run.session,
             yes=run.options.yes,
@@ -138,6 +141,13 @@ class _Dialogue:
                 for note in planned.change.notes:
                     run.print(_render_note(note))
             self._places, self._is_announced = places, bool(list_docker_install_hosts(new.steps))
+
+
+def _ask_about_overbuilt(planned: ChangePlan) -> str:
+    """Return the question before a build takes the name of another image. Scripts only get a warning,
+    since they have always built without --yes."""
+    names = sorted({name for project in planned.projects for name in project.images.overbuilt})
+    return f"A build replaces the image {', '.join(names)}." if names and sys.stdin.isatty() else ""
 
 
 def _render_note(note: str) -> Text:

@@ -104,6 +104,12 @@ def replace_hosts(hosts: Sequence[str]) -> None:
         RUN.values["hosts"] = [",".join(hosts)]
 
 
+def replace_files(typed: Sequence[str], merged: Sequence[str]) -> None:
+    """Print these values of --compose from now on, if the run has the ``typed`` ones."""
+    if RUN.values.get("compose") == list(typed):
+        RUN.values["compose"] = list(merged)
+
+
 def complete_commands(text: str) -> str:
     """Return a text whose commands have the run's options."""
     for position, words in reversed(list_insertions(text)):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
@@ -13,15 +13,18 @@ from typing import NamedTuple
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import UsageError
 from overweave.core.model import Fleet
+from overweave.core.printable import to_safe_line
 from overweave.core.wording import split_comma_list
 from overweave.inventory.compose.naming import NAME_VARIABLE, Naming, read_naming
 from overweave.inventory.compose.read import DEFAULT_FILES, find_project_files, read_project_name
 from overweave.inventory.compose.text import ComposeError
 
-from .progress import Progress
+from . import printed_commands
+from .progress import MAX_LINE_LENGTH, Progress
 
 PROJECT_HELP = {
-    "compose": "the project's Compose file or folder, or FILE:OVERRIDE; repeat the option for more projects",
+    "compose": "the project's Compose file or folder, or FILE:OVERRIDE; also -f. A further file is an "
+    "override if it is no project of its own, and else another project",
     "project": "the project's name, as with Compose's -p",
     "env-file": "read the project's variables from this file, in place of .env; repeat the option for more",
 }
@@ -41,15 +44,31 @@ class Selection(NamedTuple):
     env_files: list[str] | None
     profiles: list[str] | None = None
 
+    def has_files(self, fleet: Fleet) -> bool:
+        """Return whether --compose, the inventory or the current folder has a project's files."""
+        return bool(self.files or fleet.compose or _is_project_here())
+
     def list_names(self, fleet: Fleet) -> list[str]:
         """Return the names of the projects that are meant, or none if nothing names one. With --project,
         it reads no files. Raises `UsageError` if the command could mean two things."""
         if self.name:
             return [self.name]
-        if not (self.files or fleet.compose or _is_project_here()):
+        if not self.has_files(fleet):
             given = read_naming(ComposeSource(Path.cwd()), _list_env_files(self)).given
             return [given] if given else []
-        return [read_project_name(_apply_options(*choice, self)) for choice in _choose(fleet, self)]
+        choices = _choose(fleet, self.merge_files(fleet, reads_files=False))
+        return [read_project_name(_apply_options(*choice, self)) for choice in choices]
+
+    def merge_files(self, fleet: Fleet, *, reads_files: bool = True) -> Selection:
+        """Return the selection with one value of --compose for each project."""
+
+        def name_project(source: ComposeSource) -> str:
+            naming = read_naming(source, _list_env_files(self))
+            return self.name or naming.given or naming.usual
+
+        return self._replace(
+            files=_merge_files(fleet.compose, self.files, name_project, reads_files=reads_files)
+        )
 
 
 class _Choice(NamedTuple):
@@ -65,7 +84,7 @@ def choose_sources(fleet: Fleet, selection: Selection, *, warns: bool = True) ->
     They are those of --compose, else the inventory's, else that of the current folder. A file that the
     inventory lists has the settings from there. Raises `UsageError` if the command could mean two things.
     """
-    choices = _choose(fleet, selection)
+    choices = _choose(fleet, selection.merge_files(fleet))
     for naming, name in choices:
         if name and naming.usual not in ("", name) and naming.source.env_files and not naming.env_files:
             options = shlex.join(
@@ -89,6 +108,7 @@ def list_all_sources(fleet: Fleet | None, files: Sequence[str] | None) -> list[C
     A name from the shell can't choose among them, so it only gets a warning where it is not taken.
     """
     listed = fleet.compose if fleet else ()
+    files = _merge_files(listed, files, lambda source: read_naming(source).usual, reads_files=True)
     added = [source for group in _match_files(listed, files) for source in group]
     namings = [read_naming(source) for source in dict.fromkeys((*listed, *added))]
     given = [naming.given for naming in namings]
@@ -97,6 +117,47 @@ def list_all_sources(fleet: Fleet | None, files: Sequence[str] | None) -> list[C
         usual = ", ".join(naming.usual for naming in namings if naming in kept or naming.usual in given)
         Progress()("", f"warning: the shell names the project {kept[0].given}, but this task takes {usual}")
     return [replace(n.source, project=n.usual) if n in kept else n.source for n in namings]
+
+
+def describe_separate_projects(fleet: Fleet, selection: Selection, *, reads_files: bool = True) -> str:
+    """Return the line for values of --compose that Compose would merge, and that are several projects here;
+    "" if there are none. The inventory's projects are meant to be several."""
+    files = selection.merge_files(fleet, reads_files=reads_files).files or []
+    groups = _match_files(fleet.compose, files)
+    if selection.name or all(group[0] in fleet.compose for group in groups[1:]):
+        return ""
+    namings = [read_naming(group[0], _list_env_files(selection)) for group in groups]
+    names = [naming.given or naming.usual or file for naming, file in zip(namings, files, strict=True)]
+    merged = shlex.quote(":".join(map(_format_files, namings)))
+    return to_safe_line(
+        f"these are {'two' if len(names) == 2 else len(names)} projects, {', '.join(names[:-1])} and "
+        f"{names[-1]}; to merge their files as Compose does, write `--compose {merged}`",
+        MAX_LINE_LENGTH,
+    )
+
+
+def _merge_files(
+    listed: Sequence[ComposeSource],
+    files: Sequence[str] | None,
+    name_project: Callable[[ComposeSource], str],
+    *,
+    reads_files: bool,
+) -> list[str]:
+    """Return the values of --compose with each override joined to its base, also in the printed commands."""
+    given = [files] if isinstance(files, str) else list(files or ())
+    if not given[1:]:
+        return given
+    # Imported late: few commands have several files.
+    from .merging import merge_overrides
+
+    merged = merge_overrides(
+        given,
+        lambda file: _match_files(listed, [file])[0][0] in listed,
+        lambda file: list(map(name_project, _match_files(listed, [file])[0])),
+        reads_files=reads_files,
+    )
+    printed_commands.replace_files(given, merged)
+    return merged
 
 
 def _choose(fleet: Fleet, selection: Selection) -> list[_Choice]:

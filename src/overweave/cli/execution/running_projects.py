@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 import signal
 import sys
 from collections.abc import Collection, Iterator, Sequence
@@ -12,13 +13,14 @@ from invoke.exceptions import Exit
 
 from overweave.cli.execution.fleet import find_host
 from overweave.cli.execution.projects import Selection as Selection
-from overweave.cli.execution.projects import choose_sources
+from overweave.cli.execution.projects import choose_sources, describe_separate_projects
 from overweave.cli.execution.runner import TaskRun
 from overweave.cli.report.projects import Row, list_rows
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
+from overweave.core.model import Fleet
 from overweave.core.wording import join_first_items
-from overweave.inventory.compose.read import read_project_name
+from overweave.inventory.compose.read import list_service_names, read_project_name
 from overweave.projects.releases.moves import list_present_hosts
 from overweave.projects.survey.facts import States, is_deployed, require_readable, survey_fleet
 
@@ -30,6 +32,10 @@ COMMAND_HELP = {
     "no-tty": "give the command no terminal; also -T",
 }
 SERVICE_HELP = {"service": "only this service; names may also follow the task without the option"}
+
+
+class NotOnHosts(UsageError):
+    """The hosts lack the project or the service that a command names."""
 
 
 def find_projects(
@@ -44,6 +50,8 @@ def find_projects(
     started."""
     session, name = run.session, selection.name
     names = selection.list_names(session.fleet)
+    if line := describe_separate_projects(session.fleet, selection, reads_files=False):
+        run.progress("", line)
     found, errors = survey_fleet(session, with_health=with_health)
     if len(errors) == len(session.hosts) or (errors and session.not_asked is None):
         raise FleetError(list(errors.values()))
@@ -51,7 +59,7 @@ def find_projects(
         session.leave_out(errors)
     if (name and name not in found and guesses) or not (names or guesses):
         hint = f"--project takes one of {', '.join(found)}" if found else "`overweave up` starts one"
-        raise UsageError(f"the hosts have no project {name!r}" if name else "no project is named", hint=hint)
+        raise NotOnHosts(f"the hosts have no project {name!r}" if name else "no project is named", hint=hint)
     projects = {
         key: states for key, states in found.items() if key in names or (not names and is_deployed(states))
     }
@@ -60,8 +68,31 @@ def find_projects(
             require_readable(key, states)
     known = sorted({row.service for row in list_rows(projects)})
     for service in (service for service in services if service not in known):
+        _require_not_in_files(session.wanted, selection, service)
         raise _make_unknown_service_error(service, known, list_rows(found), projects)
     return projects
+
+
+def list_sources_with(fleet: Fleet, selection: Selection, service: str) -> list[ComposeSource]:
+    """Return the command's projects whose files have a service, under any profile. Raises `ComposeError` if
+    there are files that can't be read."""
+    if not selection.has_files(fleet):
+        return []
+    sources = choose_sources(fleet, selection, warns=False)
+    return [source for source in sources if service in list_service_names(source)]
+
+
+def _require_not_in_files(fleet: Fleet, selection: Selection, service: str) -> None:
+    """Raise `NotOnHosts` if the user's files have a service that the hosts lack, or may have it."""
+    try:
+        sources = list_sources_with(fleet, selection, service)
+    except UsageError as e:
+        raise NotOnHosts(
+            f"no service {service!r} is deployed, and your files can't tell: {e.message}", hint=e.hint
+        ) from e
+    if sources:
+        hint = f"`overweave up {shlex.quote(service)}` starts it"
+        raise NotOnHosts(f"{service} is in your files, but not deployed", hint=hint)
 
 
 def _make_unknown_service_error(

@@ -32,7 +32,12 @@ from overweave.core.errors import UsageError
 from . import habits, pointers
 from .collection import collect, merge_tasks
 from .entries import RUNBOOK
-from .leading_options import LeadingOptions, explain_unused_project, split_leading_options
+from .leading_options import (
+    LeadingOptions,
+    explain_unused_project,
+    spell_out_file_flags,
+    split_leading_options,
+)
 
 TAGLINE = "Overweave: Compose projects and one tested network across plain Docker hosts."
 SUDO_PROMPT_OPTION = "prompt-for-sudo-password"
@@ -217,7 +222,11 @@ class CommandLine(Program):
         if index is None or words[index] in plain:
             return words
         own = self.collection[words[index]].get_arguments()
-        if not {"compose", "project"} <= {argument.name for argument in own}:
+        if "compose" not in (names := {argument.name for argument in own}):
+            return words
+        if words[index] not in habits.COMPOSE_FLAGS:
+            words = [*words[:index], *spell_out_file_flags(words[index:])]
+        if "project" not in names:
             return words
         if words[index] not in habits.COMPOSE_FLAGS:
             return [*words[:index], *habits.spell_out_project_flag(words[index:], tasks)]
@@ -230,7 +239,7 @@ class CommandLine(Program):
         if words[index] in printed_commands.COMMAND_TASKS:
             rest = self.argv[self.argv.index("--") :] if "--" in self.argv else []
             self.core.command = shlex.join([*command, *rest] if command else rest[1:])
-        return [*words[:index], *translated]
+        return [*words[:index], *spell_out_file_flags(translated)]
 
     def _list_task_words(self) -> set[str]:
         """The names of all tasks, and the aliases of a fabfile's own."""

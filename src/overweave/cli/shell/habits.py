@@ -40,7 +40,7 @@ COMPOSE_FLAGS = {
     "ps": FILE_FLAG | dict.fromkeys(("-a", "--all", "--no-trunc", "--orphans"), ""),
     "logs": {"-f": "--follow", "-n": "--tail", "-t": "--timestamps"},
     "exec": COMMAND_FLAGS,
-    "run": COMMAND_FLAGS | QUIET_FLAGS | dict.fromkeys(("--rm", "--no-deps"), ""),
+    "run": COMMAND_FLAGS | QUIET_FLAGS | {"--rm": ""},
     "cp": {"-a": "--archive", "-L": "--follow-link", "--all": ""},
     "down": FILE_FLAG | {"--remove-orphans": ""},
     "start": WAIT_FLAGS,
@@ -80,7 +80,8 @@ def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -
                 "here, -p names the project, and publishes no port",
                 hint=pointers.find_option_advice(task, "--publish"),
             )
-        if task == "up" and (word.startswith("--pull=") or (word == "--pull" and rest[:1] in PULL_WORDS)):
+        has_policy = word.startswith("--pull=") or (word == "--pull" and rest[:1] in PULL_WORDS)
+        if task in ("up", "run") and has_policy:
             translated += _translate_pull(word.partition("=")[2] or rest.pop(0))
         elif word.startswith("-") and (task, word) != ("cp", "-"):
             name, equals, value = word.partition("=")

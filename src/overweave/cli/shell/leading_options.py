@@ -103,6 +103,16 @@ def split_leading_options(
     return options, [*kept, *rest]
 
 
+def spell_out_file_flags(words: Sequence[str]) -> list[str]:
+    """Replace each -f before a Compose file among a task's words, if there are several: Invoke takes one."""
+    if words.count("-f") < 2:
+        return list(words)
+    return [
+        "--compose" if word == "-f" and _is_compose_file(file, takes_compose=True) else word
+        for word, file in zip(words, [*words[1:], ""], strict=True)
+    ]
+
+
 def _is_project_name(words: Sequence[str], tasks: Container[str], plain: Container[str]) -> bool:
     """Return whether the first of the words after -p is its value. Otherwise, -p asks for a terminal."""
     first, *later = list(words[: words.index("--")] if "--" in words else words) or ["-"]

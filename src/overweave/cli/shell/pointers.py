@@ -38,7 +38,7 @@ COMMANDS = {
 
 GRACE_PERIOD = "`stop_grace_period` in the Compose file says how long a container has to stop"
 DETACHED = "it ends when the services are healthy; `overweave logs -f` follows them"
-IN_THE_FILE = "the container has the settings of the release: give the Compose file a service with `scale: 0`"
+IN_THE_FILE = "the container has its service's settings: give the Compose file a service with a profile"
 OPTIONS = {
     "": {
         "--ansi": "--no-color prints without colour",
@@ -56,7 +56,7 @@ OPTIONS = {
         **dict.fromkeys(("--attach", "--attach-dependencies", "--no-attach", "--menu"), DETACHED),
         "--always-recreate-deps": "name them, as in `overweave up --force-recreate web db`",
         "--no-recreate": "`overweave start` starts the containers as they are",
-        "--no-start": "--dry-run shows what would start",
+        "--no-start": "--dry-run shows what would start, and `overweave run` needs no `up` before it",
         "--renew-anon-volumes": "`overweave down --volumes` removes all volumes of the project",
         "--scale": COMMANDS["scale"],
         "--watch": "run `overweave up` after each change: it sends only what differs",
@@ -76,7 +76,6 @@ OPTIONS = {
         "--privileged": f"run `docker exec --privileged` {ON_A_HOST}",
     },
     "run": {
-        **dict.fromkeys(("--build", "--pull"), "it takes the release's image, which `overweave up` updates"),
         **dict.fromkeys(("--cap-add", "--cap-drop", "--label", "--name", "--use-aliases"), IN_THE_FILE),
         **dict.fromkeys(
             ("--publish", "--service-ports", "-P"), "`overweave forward CONTAINER:PORT` reaches its ports"

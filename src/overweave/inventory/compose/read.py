@@ -110,6 +110,14 @@ def read_project_name(source: ComposeSource) -> str:
     return ProjectLoader().derive_name(found.files, read_variables(found.env_files, os.environ))
 
 
+def list_service_names(source: ComposeSource) -> list[str]:
+    """Return the services of a project's files, under all profiles. Raises `ComposeError`."""
+    found = find_project_files(source)
+    variables = read_variables(found.env_files, os.environ | {"PWD": str(found.folder)})
+    model = resolve_whole_project(found, source.project, variables)[0]
+    return [*model["services"], *model["inactive"]]
+
+
 def read_project(source: ComposeSource, hosts: Sequence[str]) -> ComposeProject:
     """Read one project as `docker compose up` in its folder would. Raises `ComposeError`."""
     found, loader = find_project_files(source), ProjectLoader()

@@ -11,7 +11,7 @@ from overweave.agent.model.placement import Drain
 from overweave.core.compose import ComposeSource
 from overweave.core.frozen import frozen
 from overweave.projects.hosts.staying import Staying
-from overweave.projects.planning.intent import DRAIN_SECONDS, WAIT_SECONDS, Cause, Restore
+from overweave.projects.planning.intent import DRAIN_SECONDS, WAIT_SECONDS, Cause, OneOffWish, Restore
 from overweave.projects.planning.placement import Wishes
 from overweave.projects.reading.model import Bundle
 from overweave.projects.reading.read import Reading
@@ -117,7 +117,8 @@ class Change:
     - ``staying``: the services that a drain is to leave where they are. Once the projects are read, ``stays``
       has the reason for each of them, and for those that are tied to them.
     - ``undoes_failure``: whether a failure is followed by the way back.
-    - ``pull``, ``builders``, ``kept_releases``, ``moves_tags_back``: see `Intent`.
+    - ``may_adopt``: whether it may take over what plain Compose has started.
+    - ``one_off``, ``pull``, ``builders``, ``kept_releases``, ``moves_tags_back``: see `Intent`.
     """
 
     cause: Cause
@@ -135,10 +136,17 @@ class Change:
     staying: Staying = field(default_factory=Staying)
     stays: Mapping[str, str] = field(default_factory=dict)
     undoes_failure: bool = True
+    may_adopt: bool = True
+    one_off: OneOffWish | None = None
     pull: bool = False
     builders: Sequence[str] | None = None
     kept_releases: int = 0
     moves_tags_back: bool = False
+
+    @property
+    def is_checked(self) -> bool:
+        """Whether the sites are visited before it, and a check follows it."""
+        return self.networks is not Networks.LEAVE and not self.one_off
 
     @property
     def release(self) -> int:

@@ -20,6 +20,7 @@ from overweave.inventory.compose.read import read_project_name
 from overweave.inventory.compose.text import ComposeError
 from overweave.overlay.engines.images import require_step_archives
 from overweave.overlay.session import Session
+from overweave.projects.daily.running_release import require_taken_over
 from overweave.projects.data.cases import Namesake
 from overweave.projects.data.choices import Choices
 from overweave.projects.data.namesakes import find_namesake
@@ -153,6 +154,7 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> tuple
         reopened=change.reopened,
         away=away,
         restore=change.restore,
+        one_off=change.one_off,
         pull=change.pull,
         builders=change.builders,
         moves_tags_back=change.moves_tags_back,
@@ -219,6 +221,8 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
         others = [other for other in orders if other is not order]
         companions = [name_service(o.bundle.name, name) for o in others for name in o.intent.wishes]
         found = inspect_hosts(session, order.bundle, engines, order.intent, companions)
+        if not change.may_adopt:
+            require_taken_over(order.bundle.name, found, order.bundle.services)
         bundle = restore_former_builds(order.bundle, found, pull=order.intent.pull)
         states = translate_records(bundle, found)
         translations += plan_translations(bundle, found, states)
@@ -255,7 +259,7 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
         projects=projects,
         plan=Plan(preparation.stages + changes.stages),
         preparation=preparation,
-        adopts=any(state.containers and not state.has_record for state in all_states),
+        adopts=change.may_adopt and any(state.containers and not state.has_record for state in all_states),
         is_complete=all(state.machine for state in all_states),
         unheard_of=unheard_of,
         lost_hosts=[session.wanted.host(name) for name in list_away(session) if name in lost],
@@ -264,7 +268,11 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
 
 def _examine_adoption(session: Session, order: Order, states: States) -> Adoption | None:
     pairs = ((state, name) for state in states.values() for name in order.bundle.services)
-    if order.intent.target or not any(awaits_adoption(state, name) for state, name in pairs):
+    if (
+        order.intent.target
+        or order.intent.one_off
+        or not any(awaits_adoption(state, name) for state, name in pairs)
+    ):
         return None
     # Imported late: a project is adopted once.
     from overweave.projects.adoption.examine import examine_adoption
@@ -290,6 +298,11 @@ def _plan_steps(
     adoption: Adoption | None,
 ) -> ProjectPlan:
     bundle, states = decisions.bundle, decisions.states
+    if decisions.intent.one_off:
+        # Imported late: only `run` needs it.
+        from overweave.projects.planning.one_offs import plan_one_off
+
+        return _verify_archives(plan_one_off(decisions))
     packer = Packer(decisions, resolve_guests(session, bundle, list_guests(decisions)))
     files = compare_shipments(session, bundle, states, packer.shipments)
     if adoption:
@@ -306,6 +319,10 @@ def _plan_steps(
         return _plan_steps(
             session, decide_project(bundle, states, intent, decisions.around), convoy, landings, adoption
         )
+    return _verify_archives(project)
+
+
+def _verify_archives(project: ProjectPlan) -> ProjectPlan:
     for image, archive in require_step_archives(project.preparation.steps).items():
         verify_archive(image, archive)
     return project

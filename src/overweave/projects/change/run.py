@@ -26,12 +26,13 @@ from overweave.projects.planning.outcomes import Outcomes
 from overweave.projects.planning.plan import ProjectPlan
 from overweave.projects.releases.history import Target, find_history
 from overweave.projects.releases.stages import plan_first_release
+from overweave.projects.steps.one_offs import ReturnTags
 from overweave.projects.steps.services import StartServices
 from overweave.projects.survey.facts import survey_host, survey_project
 from overweave.projects.survey.remote import RemoteProject, forget_programs
 from overweave.projects.visits.change import ChangeVisits
 from overweave.remote.apply.fleet_context import Done
-from overweave.remote.steps import Plan, make_plan
+from overweave.remote.steps import Plan, Stage, make_plan
 
 from .data_questions import read_new_volumes
 from .model import Change, Checkout, Kept, Networks
@@ -82,7 +83,8 @@ def run_change(session: Session, change: Change, operator: Operator, *, dry_run:
     with tempfile.TemporaryDirectory(prefix="overweave-") as work:
         agents = CheckAgents(session)
         if change.networks is not Networks.LEAVE and not dry_run:
-            agents.start_early()
+            if change.is_checked:
+                agents.start_early()
             begin_gathering(session)
         change, orders = read_orders(session, change, Path(work), operator.who)
         planned = plan_change(session, change, orders)
@@ -114,7 +116,7 @@ def run_change(session: Session, change: Change, operator: Operator, *, dry_run:
             with _undo_failure(session, planned, operator, networks) as done:
                 _apply_steps(session, visits.complete_plan(planned.plan, planned.projects), done)
     outcome = Outcome(planned, Plan(networks.plan.stages + planned.plan.stages), networks.proof)
-    if change.networks is Networks.LEAVE or not planned.projects:
+    if not change.is_checked or not planned.projects:
         return outcome
     return replace(
         outcome,
@@ -129,7 +131,7 @@ def _add_first_visits(operator: Operator, visits: ChangeVisits) -> Operator:
 
     def confirm(planned: ChangePlan, plan: Plan) -> None:
         operator.confirm(planned, plan)
-        if plan and planned.change.networks is not Networks.LEAVE:
+        if plan and planned.change.is_checked:
             visits.visit_before(planned.projects)
 
     return replace(operator, confirm=confirm)
@@ -211,6 +213,8 @@ def _undo_failure(
         with session.cancel.lifted() as was_cancelled:
             if was_cancelled:
                 forget_programs(session)
+            if planned.change.one_off and not is_lost:
+                e.also += _return_lent_tags(session, planned)
             if planned.change.undoes_failure and projects and not is_lost:
                 e.also += _undo_projects(session, planned, projects, causes, done)
             e.also += operator.describe_stranded(
@@ -219,6 +223,16 @@ def _undo_failure(
         if networks.is_trusted and not (is_lost or is_interrupted):
             e.also += (f"{f.where}: {f.line}".removeprefix(": ") for f in find_faults_below(session))
         raise
+
+
+def _return_lent_tags(session: Session, planned: ChangePlan) -> list[str]:
+    """Undo what the images of a one-off container have done to the release's tags. Return why that failed."""
+    try:
+        for step in (step for step in planned.plan.steps if isinstance(step, ReturnTags)):
+            apply_plan(session, make_plan(Stage("tags", (step,))))
+    except OverweaveError as e:
+        return ["a tag of the release may mean the new image until the next `up`:", *str(e).splitlines()]
+    return []
 
 
 def _look_at_source(session: Session, stranded: Stranded, causes: Sequence[OverweaveError]) -> Stranded:

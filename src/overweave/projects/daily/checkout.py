@@ -21,7 +21,7 @@ from .one_offs import OneOff
 def warn_of_differences(session: Session, source: ComposeSource, state: HostState, one_off: OneOff) -> None:
     """Warn if a checkout has a service otherwise than the host whose ``state`` this is. One that can't be
     read, or lacks the service, gets no warning: `run` needs no files."""
-    project, service, host, _ = one_off
+    project, service, host = one_off.project, one_off.service, one_off.host
     try:
         bundle = read_bundle(
             source, session.fleet.names, Reading(services=[service], adds_dependencies=False)
@@ -44,7 +44,7 @@ def warn_of_differences(session: Session, source: ComposeSource, state: HostStat
         session.progress(
             host,
             f"warning: {service} runs as it is deployed, and your files differ from that in: "
-            f"{', '.join(parts)}; `overweave up` deploys them",
+            f"{', '.join(parts)}; --from-files takes them, and `overweave up` deploys them",
         )
 
 

@@ -12,7 +12,7 @@ import tty
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from overweave.agent.project.console import attach_docker
-from overweave.agent.project.frames import ANSWER, CHUNK_BYTES, DATA, END, RESIZE
+from overweave.agent.project.frames import ANSWER, CHUNK_BYTES, DATA, END, NEED, RESIZE
 from overweave.agent.project.one_offs import run_service
 from overweave.core.errors import OverweaveError
 from overweave.overlay.session import Session
@@ -68,11 +68,23 @@ def run_one_off(
     terminal: bool,
 ) -> int:
     """Run `docker compose run` with this program's input and output, and return its exit code."""
-    project, service, host, image = one_off
     size = list(os.get_terminal_size()) if terminal else None
-    with RemoteProject(project).open(
-        session, host, run_service, service, image, list(options), list(command), size, dict(variables)
+    with RemoteProject(one_off.project).open(
+        session,
+        one_off.host,
+        run_service,
+        one_off.service,
+        one_off.image,
+        list(options),
+        list(command),
+        size,
+        dict(variables),
+        one_off.staging,
     ) as request:
+        if one_off.staging:
+            request.send_streams(
+                (one_off.files[path].read_chunks() for path in request.expect(NEED)), "files"
+            )
         return _attach_streams(request, 0, terminal=terminal)
 
 

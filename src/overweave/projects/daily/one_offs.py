@@ -8,33 +8,43 @@ from typing import NamedTuple
 
 from overweave.agent.model.placement import ServiceContainer
 from overweave.agent.project.one_offs import find_release_image, list_one_offs
+from overweave.agent.staging.staged_files import Staging
 from overweave.core.errors import Refused
 from overweave.overlay.session import Session
+from overweave.projects.reading.local_files import LocalFile
 from overweave.projects.releases.advice import advise_on_catching_up, advise_on_unfinished
 from overweave.projects.releases.history import find_history
 from overweave.projects.releases.moves import list_present_hosts
-from overweave.projects.survey.facts import States, find_placement
+from overweave.projects.survey.facts import States, find_placement, is_deployed
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.base.parsing import translate_parse_errors
 
 from .data_guard import require_valid_data
+from .running_release import require_taken_over
 
 OneOffs = Mapping[str, Sequence[ServiceContainer]]
 """The one-off containers on each host."""
 
 
 class OneOff(NamedTuple):
-    """A new container of a service. ``image`` is an ID, or "" for the image that the host's files name."""
+    """A new container of a service. ``image`` is an ID, or "" for the image that the host's files name.
+
+    One from the user's files has a ``staging``, and the ``files`` for that.
+    """
 
     project: str
     service: str
     host: str
     image: str
+    staging: Staging | None = None
+    files: Mapping[str, LocalFile] = {}
 
 
 def prepare_one_off(session: Session, project: str, states: States, service: str, on: str) -> OneOff:
     """Return the container for `run`, on the host ``on``, or else the first that has the service. Raises
     `Refused` unless it would be of the running release, and on valid data."""
+    if not is_deployed(states):
+        require_taken_over(project, states, [service])
     placed = list_present_hosts(states, service)
     placed = placed or [host for host, state in states.items() if state.list_containers(service)]
     hosts = [host for host in states if host in placed and on in ("", host)]

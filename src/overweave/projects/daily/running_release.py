@@ -2,9 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from overweave.agent.project.snapshots import digest_settings
+from overweave.core.errors import Refused
 from overweave.projects.releases.history import find_history
 from overweave.projects.survey.facts import States, find_placement
+
+
+def is_service_deployed(states: States, service: str) -> bool:
+    """Return whether `up` has given the hosts a service. `down --volumes` may leave only its place."""
+    placement = find_placement(states)
+    is_forgotten = placement["is_down"] and service not in find_history(states)["running"]
+    return service in placement["services"] and not is_forgotten
+
+
+def require_taken_over(project: str, states: States, services: Iterable[str]) -> None:
+    """Raise `Refused` if plain Compose runs a project, or one of these services. Only `up` adopts that."""
+    placed = find_placement(states)["services"]
+    foreign = [name for name in services if name not in placed]
+    for host, state in states.items():
+        if found := state.list_containers(*foreign) if placed else state.containers:
+            raise Refused(
+                f"plain Compose has started {found[0].service} of {project}, and `run` takes nothing over",
+                host=host,
+                hint=f"`overweave up -p {project} --dry-run` shows how `up` would; until then, use "
+                "`docker compose run` on that host",
+            )
 
 
 def is_job(states: States, service: str) -> bool:

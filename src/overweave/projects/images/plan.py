@@ -39,6 +39,7 @@ class ImagePlan:
     - ``changed``: each host and name that may get another image; ``expected`` has its content if that is
       known.
     - ``moved_tags``: by name, the hosts on which it has meant something that we did not build.
+    - ``overbuilt``: the names that a first build takes from an image which plain Compose would run.
     - ``builds``: what each host may have to build.
     - ``missing``: the services of a kept release whose image no host has.
     """
@@ -48,6 +49,7 @@ class ImagePlan:
     changed: set[tuple[str, str]] = field(default_factory=set)
     expected: dict[tuple[str, str], str] = field(default_factory=dict)
     moved_tags: dict[str, list[str]] = field(default_factory=dict)
+    overbuilt: list[str] = field(default_factory=list)
     builds: dict[str, list[Build]] = field(default_factory=dict)
     missing: set[str] = field(default_factory=set)
     notes: list[str] = field(default_factory=list)
@@ -340,6 +342,7 @@ class ImagePlanner:
                 raise build.error
             self._begin_round(key, number).builds.setdefault(builder, {})[build.service] = build
             self._note_changes(image, [builder])
+            self._note_vendor_name(key, build, [builder, *hosts])
             self._plan_bases(build, builder, hosts)
         source = builder if is_built or builder in current else current[0]
         content = self.states[source].get_image(image).content
@@ -356,6 +359,23 @@ class ImagePlanner:
                     "",
                     build.digest,
                 )
+
+    def _note_vendor_name(self, key: Key, build: Build, hosts: Sequence[str]) -> None:
+        """Warn before the first build under a name that plain `docker compose up` would take from the host or
+        from a registry."""
+        image = key[0]
+        if build.policy.name or self._list_built(key) or build.service not in self.bundle.services:
+            return
+        having = [host for host in dict.fromkeys(hosts) if self.states[host].get_image(image).id]
+        self._plan.overbuilt += [image] if having else []
+        replacing = f", in place of the image that {', '.join(having)} has under that name" if having else ""
+        # That option would leave a service without any image if only a build can give it one.
+        can_pull_all = all(other.policy.may_pull for other in self.bundle.builds.values())
+        option = "say `--no-build`, or for good " if can_pull_all else ""
+        self._plan.notes.append(
+            f"{build.service} is built as {image}{replacing}. To run {'that' if having else 'the published'} "
+            f"image, as plain `docker compose up` does, {option}give the service `pull_policy: missing`"
+        )
 
     def _plan_bases(self, build: Build, builder: str, hosts: Sequence[str]) -> None:
         """Give the builder the bases that it lacks, and on which one of the image's ``hosts`` would build. No

@@ -20,7 +20,7 @@ from overweave.projects.survey.compose_program import FIRST_WITH_STABLE_HASH, Ho
 from overweave.projects.survey.facts import States, find_placement
 
 from .intent import Intent
-from .placement import Place, drop_drained, place_services, require_undrained
+from .placement import Place, drop_drained, place_one_off, place_services, require_undrained
 
 
 @frozen
@@ -76,10 +76,18 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
     versions = intent.target.versions if intent.target else {}
     former = {name: version["hosts"] for name, version in versions.items()}
     places = place_services(bundle, states, wishes, intent.choices, drained, intent.away, former)
+    if intent.one_off:
+        places = place_one_off(bundle, states, places, *intent.one_off)
     hosts = {name: place.hosts for name, place in places.items()}
     require_undrained(states, hosts, intent.choices, drained)
     local = {host: [name for name in hosts if host in hosts[name]] for host in states}
     kept = find_kept_hosts(bundle, find_placement(states), wishes, intent.away)
+    if intent.one_off:
+        # The service's other hosts keep their copies of its data.
+        placed = find_placement(states)["services"]
+        kept = {
+            name: [host for host in placed.get(name, ()) if host not in own] for name, own in hosts.items()
+        }
     data = plan_data(
         bundle,
         states,

@@ -35,6 +35,13 @@ class Restore(NamedTuple):
     clears_target: bool = False
 
 
+class OneOffWish(NamedTuple):
+    """The ``service`` of which `run` wants a container, and the ``host`` for it, if the user names one."""
+
+    service: str
+    host: str = ""
+
+
 class Cause(NamedTuple):
     """The change as the hosts record it: its kind, the host that it is about, and the release and the
     services of a rollback. The planner decides nothing by it."""
@@ -53,6 +60,7 @@ class Intent:
     - ``reopened``: the drained hosts that may get services.
     - ``away``: the hosts that the run skips.
     - ``target``: the kept versions that the services get, without any job; None for the user's files.
+    - ``one_off``: the run only prepares this container, and starts nothing.
     - ``forced``: the services that are recreated even if nothing has changed.
     - ``stopped``: the services that get containers on a new host, and don't start.
     - ``volumes``: those of the images that this run has pulled or built already.
@@ -72,6 +80,7 @@ class Intent:
     choices: Choices = field(default_factory=Choices)
     target: Target | None = None
     restore: Restore | None = None
+    one_off: OneOffWish | None = None
     forced: Collection[str] = ()
     stopped: Collection[str] = ()
     volumes: Volumes = field(default_factory=dict)

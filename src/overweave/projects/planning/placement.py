@@ -83,6 +83,7 @@ def place_services(
             f"`place:` names {unknown[0]}, which is no service of {bundle.name}", hint="correct the inventory"
         )
     recorded, remembered = find_placement(states)["services"], recall_places(states, bundle.storage)
+    settled = {*recorded, *wishes} if recorded else set()
     places: dict[str, Place] = {}
     for name in bundle.services:
         may_leave = name in wishes and choices.gives_up_host(name)
@@ -93,7 +94,7 @@ def place_services(
             "it was placed there before": recorded.get(name, ()),
             "it runs there": [host for host, state in states.items() if state.runs(name)],
             "its containers are there": [h for h, state in states.items() if state.list_containers(name)],
-            "its data is there": _list_data_hosts(bundle, states, remembered, name, is_new=not recorded),
+            "its data is there": _list_data_hosts(bundle, states, remembered, name, settled),
         }
         if why := next((why for why, hosts in claims.items() if states.keys() & hosts), ""):
             places[name] = Place(tuple(host for host in states if host in claims[why]), why)
@@ -103,11 +104,27 @@ def place_services(
     for group in bundle.summary.groups:
         earlier = tuple(host for host in usable if host in (former or {}).get(group.services[0], ()))
         default = Place(earlier, "it ran there") if earlier else Place((usable[0],), NEW)
+        # The run may leave out the service that the user has placed.
+        for name in (name for name in group.services if states.keys() & wishes.get(name, ())):
+            default = Place(tuple(host for host in states if host in wishes[name]), f"it is tied to {name}")
         places |= _place_group(group, places, wishes, default, choices)
     for name, service in bundle.services.items():
         if service.has_fixed_address and places[name].hosts[1:]:
             raise Refused(f"service {name} has a fixed address", hint="place it on one host")
     return {name: places[name] for wave in bundle.waves for name in wave}
+
+
+def place_one_off(
+    bundle: Bundle, states: States, places: Mapping[str, Place], service: str, on: str
+) -> dict[str, Place]:
+    """Return the one host of a service on which its one-off container runs. Raises `Refused` if that is not
+    ``on``, unless the user has named none."""
+    hosts, why = places[service]
+    if on and on not in hosts:
+        raise Refused(f"service {service} belongs on {', '.join(hosts)}: {why}", hint="leave --on out")
+    keys = [key for key, storage in bundle.storage.items() if service in storage.services]
+    having = (host for host in hosts if any(states[host].get_data(key).has_data for key in keys))
+    return {service: Place((on or next(having, hosts[0]),), why)}
 
 
 def _require_named_hosts(
@@ -125,13 +142,13 @@ def _require_named_hosts(
 
 
 def _list_data_hosts(
-    bundle: Bundle, states: States, remembered: Places, service: str, *, is_new: bool
+    bundle: Bundle, states: States, remembered: Places, service: str, placed: Collection[str]
 ) -> list[str]:
-    """Return the hosts that have a service's data. What it shares counts only if the project ``is_new``."""
+    """Return the hosts that have a service's data. What it shares with a ``placed`` one does not count."""
     return [
         host
         for key, storage in bundle.storage.items()
-        if storage.services == (service,) or (is_new and service in storage.services)
+        if service in storage.services and {*storage.services}.intersection(placed) <= {service}
         for host in remembered[key]["hosts"] or find_unused_copies(states, key)
         if host in states and states[host].get_data(key).has_data
     ]
