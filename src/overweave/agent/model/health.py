@@ -238,9 +238,12 @@ def judge_visits(visits: Sequence[Visit], host: str, now: float) -> Iterator[tup
     """Yield each of a host's visits that has something wrong, with that. ``host`` goes into the URLs."""
     for visit in visits:
         url = visit.format_url(host)
-        subject = "" if visit.service else f"project {visit.project} "
+        # A container of `docker run` may have a route, too.
+        service = visit.service if visit.project else ""
+        owner = f"project {visit.project} " if visit.project else f"container {visit.service} "
+        subject = "" if service else owner
         for check, is_error, problem in _find_visit_problems(visit, url, visits, now):
-            ailment = Ailment(check, is_error, visit.project, visit.service, subject + problem)
+            ailment = Ailment(check, is_error, visit.project, service, subject + problem)
             yield visit, ailment._replace(container=visit.container, path=url, may_heal=check != CERTIFICATE)
 
 

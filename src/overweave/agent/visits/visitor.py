@@ -43,13 +43,14 @@ class Visitor:
         if not entrances:
             return []
         settings = _collect_settings(records, order)
+        ordered = [Site(*row) for row in order.get("sites", ())]
         chooser = VisitChooser(
             settings,
             self._list_claims(entrances, running, records, settings),
-            [*_list_answered(records, records), *(site for _, site in read_notes(keys))],
+            [*_list_answered(records, records), *ordered, *(site for _, site in read_notes(keys))],
         )
         projects = {*order.get("projects", settings), *_iter_attached(entries, order.get("networks", ()))}
-        watched = [*_list_answered(records, projects), *(Site(*row) for row in order.get("sites", ()))]
+        watched = [*_list_answered(records, projects), *ordered]
         visits = [
             visit
             for entrance in entrances

@@ -57,6 +57,8 @@ def apply_networks(
     Example: overweave apply-networks --inventory fleet.yml
     """
     # Imported late: each of the two tasks would wait for the modules of the other.
+    from overweave.cli.commands.overlay import NetworkVisits
+    from overweave.cli.report import data
     from overweave.cli.report.networks import declared_networks
     from overweave.networks.declared.run import apply_networks, gather_network_state, plan_and_check_networks
 
@@ -101,6 +103,8 @@ def apply_networks(
             run.print_next_commands(projects)
             return
 
+        visits = NetworkVisits(run)
+
         def confirm_changes(decided: Reconciliation) -> None:
             """Show the planned changes, and ask before networks are removed or containers disconnected."""
             nothing = Group(*declared_networks.render_missing_containers(decided), NOTHING_TO_DO)
@@ -108,14 +112,18 @@ def apply_networks(
                 declared_networks.render_reconciliation(decided, names) if decided.plan else nothing,
                 _describe_losses(decided),
             )
+            visits.visit_before(decided.plan)
 
         outcome = apply_networks(run.session, replaces=replace, before=confirm_changes, selection=selection)
         run.update_translations(outcome.first.plan)
+        if outcome.green:
+            visits.visit_after()
         for matrix in outcome.proofs.values():
             run.print(text.render_proof(matrix))
         output_files.write_json(
             declared_networks.applied_networks_to_json(outcome.first, outcome.proofs)
-            | projects_to_json(projects),
+            | projects_to_json(projects)
+            | {"findings": [*map(data.finding_to_json, visits.findings)]},
             options.json,
         )
         if not outcome.green:
@@ -127,6 +135,7 @@ def apply_networks(
         if outcome.first.harmed:
             run.progress("", "next: `overweave repair` restarts the engines that have left an overlay")
         exit_unless(outcome.green)
+        visits.conclude()
         run.print_next_commands(projects)
 
 

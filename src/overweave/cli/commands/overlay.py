@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from invoke.exceptions import Exit
+from rich.console import Group
 
 from overweave.cli.execution import fleet, output_files
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
@@ -28,7 +29,7 @@ from overweave.cli.report.networks.compose import projects_to_json, summarize_pr
 from overweave.cli.report.serialise import build_json_report, to_json_value
 from overweave.core.compose import ComposeProject
 from overweave.core.errors import Refused, UsageError
-from overweave.core.findings import Severity
+from overweave.core.findings import Finding, Severity
 from overweave.core.model import Batch
 from overweave.core.not_asked import UnreachableHosts, format_not_asked
 from overweave.core.wording import format_count
@@ -38,6 +39,7 @@ from overweave.overlay.session import Session
 
 if TYPE_CHECKING:
     from overweave.hosts.deployment import FleetDeployment
+    from overweave.projects.visits.around import VisitsAround
     from overweave.remote.steps import Plan
 
 
@@ -108,19 +110,27 @@ def deploy_overlay(
             show_deployment(run, batches, projects=projects)
             return
         ask = asking(session, yes=options.yes, stderr=files.on_stdout)
+        visits = NetworkVisits(run)
+
+        def confirm_and_visit(plan: Plan) -> None:
+            ask(plan)
+            visits.visit_before(plan)
+
         result = deploy_all_networks(
             session,
             projects,
             replace_network=options.replace_network,
             batch=batches,
-            before=ask,
+            before=confirm_and_visit,
             prove_all=files.need_proof,
         )
         deployed, matrix = result.whole, result.whole.matrix
         run.update_translations(deployed.plan)
         if result.proofs:
             run.print(summarize_proofs(result.proofs))
-        extra_json = _deployment_to_json(run, result, projects) if options.json else {}
+        if not (matrix and matrix.failed):
+            visits.visit_after()
+        extra_json = _deployment_to_json(run, result, projects, visits.findings) if options.json else {}
         if deployed.plan:
             _report_setup(run)
         if deployed.done.islands and matrix and matrix.green:
@@ -137,10 +147,46 @@ def deploy_overlay(
             files.show_no_proof(note, build_json_report("deployment", changed=False, **extra_json))
         else:
             conclude_change(run, deployed.plan, matrix, **extra_json)
+        visits.conclude()
         run.print_next_commands(projects)
         if matrix and not projects:
             command = f"docker run --network {session.fleet.network.name} IMAGE"
             progress("", f"next: start containers with `{command}`, on any of the hosts")
+
+
+class NetworkVisits:
+    """Visits the sites before and after a change of networks, if that disturbs containers."""
+
+    def __init__(self, run: TaskRun) -> None:
+        self.findings: Sequence[Finding] = ()
+        self._run = run
+        self._visits: VisitsAround | None = None
+
+    def visit_before(self, plan: Plan) -> None:
+        if not plan:
+            return
+        # Imported late: a run with nothing to do, or without projects, does not wait for these.
+        from overweave.remote.steps.endpoints import DetachContainer
+
+        session = self._run.session
+        networks = {step.network for step in plan.steps if isinstance(step, DetachContainer)}
+        has_projects = any(host.projects.records for host in session.found.hosts.values())
+        if networks or (has_projects and any(step.restarts for step in plan.steps)):
+            from overweave.projects.visits.around import VisitsAround
+
+            self._visits = self._visits or VisitsAround(session)
+            self._visits.visit_before(networks)
+
+    def visit_after(self) -> None:
+        self.findings = self._visits.judge_sites() if self._visits else ()
+
+    def conclude(self) -> None:
+        """Print the findings. Raises `Exit` if a site is broken."""
+        if self.findings:
+            from overweave.cli.report.findings_text import render_findings
+
+            self._run.print(Group(*render_findings(self.findings)))
+            exit_unless(all(finding.severity is not Severity.ERROR for finding in self.findings))
 
 
 def _report_setup(run: TaskRun) -> None:
@@ -162,7 +208,7 @@ def _needs_main_proof(run: TaskRun, result: FleetDeployment) -> bool:
 
 
 def _deployment_to_json(
-    run: TaskRun, result: FleetDeployment, projects: tuple[ComposeProject, ...]
+    run: TaskRun, result: FleetDeployment, projects: tuple[ComposeProject, ...], findings: Sequence[Finding]
 ) -> dict[str, Any]:
     """Return the keys that a deployment adds to the JSON report of its proof."""
     proofs = {"proofs": to_json_value(result.proofs)} if result.proofs else {}
@@ -171,6 +217,7 @@ def _deployment_to_json(
         **run.skipped_data,
         **projects_to_json(projects),
         **proofs,
+        **({"findings": to_json_value(findings)} if findings else {}),
     }
 
 
