@@ -103,11 +103,12 @@ class TaskRun:
         """Tell the projects' clients the addresses that an applied plan may have changed. ``without`` is a
         host that has left."""
         session = self.session
-        if session.found.books and plan:
+        if plan and (session.found.books or session.found.placements):
             # Imported late: a fleet without projects does not wait for it.
             from overweave.projects.hosts.addresses import update_translations
 
-            update_translations(session.with_fleet(session.fleet.only({*session.fleet.names} - {without})))
+            remaining = session.fleet.only({*session.fleet.names} - {without})
+            update_translations(session.with_fleet(remaining), plan)
 
     def print_next_commands(self, projects: Sequence[ComposeProject]) -> None:
         """Print the commands that start the projects' services, unwrapped so that they can be pasted."""

@@ -20,17 +20,22 @@ def give_pins(
     facts: FleetFacts,
     successors: Mapping[tuple[str, str], Mapping[str, Any]],
     detached: Mapping[tuple[str, str], Sequence[DetachContainer]],
-    services: Collection[tuple[str, str]],
+    adopted: Collection[tuple[str, str]],
 ) -> dict[tuple[str, str], list[DetachContainer]]:
-    """Return the steps of each host and network, with a pin for each container of these pairs of a project
-    and a service that has no address of its own there. `up` records them as it begins."""
+    """Return the steps of each host and network, with a pin for each container of a service that `up` has
+    started, unless it has an address of its own there. The ``adopted`` pairs of a project and a service
+    count, too."""
+    services = {*adopted}
+    for project, placement in facts.placements.items():
+        services.update((project, name) for name in placement["services"] if name not in placement["jobs"])
     taken = {network: _list_taken(facts, network) for _, network in detached}
     for step in (step for steps in detached.values() for step in steps):
         taken[step.network].update(step.fixed_addresses)
 
     def give_pin(step: DetachContainer) -> DetachContainer:
         labels = next((c.labels for c in facts.hosts[step.host].containers if c.name == step.container), {})
-        is_service = (labels.get(PROJECT), labels.get(SERVICE)) in services and labels.get(ONE_OFF) != "True"
+        service = labels.get(PROJECT, ""), labels.get(SERVICE, "")
+        is_service = service in services and labels.get(ONE_OFF) != "True"
         spec = successors[step.host, step.network]
         if not is_service or step.fixed_addresses or not can_pin(spec):
             return step
@@ -39,8 +44,8 @@ def give_pins(
             return step
         taken[step.network].add(address)
         pins = {"IPv4Address": address, "IPv6Address": derive_address6(network, address)}
-        own = step.next_settings.get("IPAMConfig", {})
-        return replace(step, pins={key: value for key, value in {**own, **pins}.items() if value})
+        asked = {**step.next_settings.get("IPAMConfig", {}), **pins}
+        return replace(step, pins={key: value for key, value in asked.items() if value}, pinned_for=service)
 
     return {place: [*map(give_pin, steps)] for place, steps in detached.items()}
 

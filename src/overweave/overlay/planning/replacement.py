@@ -11,7 +11,7 @@ from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network, ip_address, ip_network
 from typing import TYPE_CHECKING, Any
 
-from overweave.core.declared_networks import OVERLAY
+from overweave.core.declared_networks import BRIDGE, OVERLAY
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.grouping import group_by_key
 from overweave.core.protocols import call_ignoring_404
@@ -33,7 +33,12 @@ from overweave.remote.steps import (
     abbreviate_names,
     make_plan,
 )
-from overweave.remote.steps.endpoints import RESTART_REASON, DetachContainer, ReattachContainer
+from overweave.remote.steps.endpoints import (
+    RESTART_REASON,
+    ConnectContainer,
+    DetachContainer,
+    ReattachContainer,
+)
 
 from .network import build_existing_network_spec, find_existing_overlay
 from .network_in_use import list_network_user_containers
@@ -58,10 +63,11 @@ def add_reconnections(
     may remember addresses. Raises `Refused`, or `FleetError` with several of them, if a container could not
     be reattached.
 
-    The containers of the ``pinned`` pairs of a project and a service get pins, so that they need no second
-    restart for that.
+    The services of `up` get pins, so that they need no second restart for that. ``pinned`` has those that it
+    is about to adopt, each with its project.
     """
-    if not (successors := _find_successors(facts, plan)):
+    successors, rejoining = _find_successors(facts, plan), _list_rejoining(plan)
+    if not (successors or rejoining):
         return plan
     # Imported late: a network is seldom replaced.
     from overweave.remote.steps.moved_containers import StartMovedContainers, StopMovedContainers
@@ -69,7 +75,7 @@ def add_reconnections(
     from .moved_clients import MovedClients
     from .moved_pins import give_pins
 
-    places = group_by_key(successors.keys())
+    places = group_by_key((*successors, *((step.host, step.network) for step in rejoining)))
     found = session.each(places, lambda host: _inspect_movers(session, facts, host, places[host])).all()
     movers = [mover for own in found.values() for mover in own]
     detached = {place: _plan_detaching(found[place[0]], plan, *place) for place in successors}
@@ -77,13 +83,32 @@ def add_reconnections(
     for place, steps in detached.items():
         detached[place], needless[place] = fit_pins(facts, successors[place], steps)
     detached = give_pins(facts, successors, detached, pinned)
-    raise_refusals(check_moves(facts, successors, [step for steps in detached.values() for step in steps]))
-    clients = MovedClients(movers, _group_neighbours(facts, detached))
+    moves = [step for steps in detached.values() for step in steps]
+    raise_refusals(check_moves(facts, successors, moves))
+    clients = MovedClients(movers, _group_neighbours(facts, [*moves, *rejoining]))
     detached = {place: [*map(clients.describe_fate, steps)] for place, steps in detached.items()}
     waves = clients.list_waves()
     start = StartMovedContainers("", RESTART_REASON, waves)
     stops = [StopMovedContainers(host, RESTART_REASON, waves) for host in start.hosts]
-    return _insert_moves(plan, successors, detached, needless, stops, [start] if waves else [])
+    restarts = [Stage("restarts", (start,) if waves else (), guarded=True)]
+    if not moves:
+        # A rollback does not bring the inventory's containers back to the old network, so they run until now.
+        restarts.insert(0, Stage("stops", tuple(stops), guarded=True))
+    return _insert_moves(plan, successors, detached, needless, stops if moves else (), restarts)
+
+
+def _list_rejoining(plan: Plan) -> list[DetachContainer]:
+    """Describe, as moves, the connections of the inventory that a plan ends and makes again on a new
+    network."""
+    replaced = {step.name for step in plan.steps if isinstance(step, RemoveNetwork) and step.former}
+    left = {(s.host, s.container, s.network_name) for s in plan.steps if isinstance(s, LeaveNetwork)}
+    return [
+        DetachContainer(s.host, s.why, s.container, s.network, {"IPAMConfig": {"IPv4Address": s.address}})
+        for s in plan.steps
+        if isinstance(s, ConnectContainer)
+        and s.network in replaced
+        and (s.host, s.container, s.network) in left
+    ]
 
 
 def _insert_moves(
@@ -92,7 +117,7 @@ def _insert_moves(
     detached: Mapping[Place, Sequence[DetachContainer]],
     needless: Mapping[Place, Sequence[Step]],
     stops: Sequence[Step],
-    starts: Sequence[Step],
+    restarts: Sequence[Stage],
 ) -> Plan:
     """Return the plan with the steps of the moves around those of the networks."""
 
@@ -116,12 +141,12 @@ def _insert_moves(
     first = _list_stages_with(stages, RemoveNetwork)[0]
     stages[first] = replace(stages[first], steps=(*stops, *stages[first].steps))
     # One host creates an overlay for all, and the anchors bring it to the others.
-    ready = 1 + _list_stages_with(stages, RemoveNetwork, CreateNetwork, RunContainer)[-1]
+    ready = 1 + _list_stages_with(stages, RemoveNetwork, CreateNetwork, RunContainer, ConnectContainer)[-1]
     joining = plan_reattaching([place for place, spec in successors.items() if spec["Driver"] == OVERLAY])
     return make_plan(
         *stages[:ready],
         Stage("moved containers", tuple(joining), guarded=True),
-        Stage("restarts", tuple(starts), guarded=True),
+        *restarts,
         *stages[ready:],
     )
 
@@ -130,16 +155,16 @@ def _list_stages_with(stages: Sequence[Stage], *kinds: type) -> list[int]:
     return [index for index, stage in enumerate(stages) if any(isinstance(s, kinds) for s in stage.steps)]
 
 
-def _group_neighbours(
-    facts: FleetFacts, detached: Mapping[Place, Sequence[DetachContainer]]
-) -> list[list[DetachContainer]]:
-    """Group the steps whose containers could call each other: those of a bridge, or of a routed network."""
+def _group_neighbours(facts: FleetFacts, moves: Sequence[DetachContainer]) -> list[list[DetachContainer]]:
+    """Group the moves whose containers could call each other: those of one host's bridge, or of any other
+    network."""
 
-    def locate(host: str, name: str) -> Place:
-        network = facts.hosts[host].network(name)
-        return "" if network and network.spans_hosts else host, name
+    def locate(step: DetachContainer) -> Place:
+        network = facts.hosts[step.host].network(step.network)
+        is_local = network and network.driver == BRIDGE and not network.spans_hosts
+        return step.host if is_local else "", step.network
 
-    return [*group_by_key((locate(*place), s) for place, steps in detached.items() for s in steps).values()]
+    return [*group_by_key((locate(step), step) for step in moves).values()]
 
 
 def _find_successors(facts: FleetFacts, plan: Plan) -> dict[Place, Mapping[str, Any]]:

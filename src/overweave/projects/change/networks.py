@@ -115,7 +115,7 @@ def prepare_networks(session: Session, planned: ChangePlan, confirm: Callable[[P
         ).whole
         work = NetworkWork(deployed.plan, deployed.matrix)
         if any(isinstance(step, ReattachContainer) for step in deployed.plan.steps):
-            update_translations(session, {summary.name: summary.pinned for summary in summaries})
+            update_translations(session, deployed.plan)
     if not shutting_out or (work.proof and work.proof.failed):
         return work
     for host in planned.lost_hosts:

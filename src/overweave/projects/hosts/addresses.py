@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable
 
 from overweave.agent.addresses.requests import forget_addresses
 from overweave.core.frozen import frozen
+from overweave.core.grouping import group_by_key
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.interface.lookup import backend_of, find_data_path
 from overweave.overlay.planning.anchor import find_anchors
@@ -17,6 +18,7 @@ from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, make_plan
 from overweave.remote.steps.context import StepContext
+from overweave.remote.steps.endpoints import DetachContainer
 
 
 @frozen
@@ -51,16 +53,19 @@ def _list_own_projects(facts: FleetFacts) -> list[str]:
     return [name for name in names if foreign.isdisjoint(facts.books.get(name, ()))]
 
 
-def update_translations(session: Session, pinned: Mapping[str, Collection[str]] | None = None) -> None:
-    """Bring the books, translations and holders of all projects in line with their containers. ``pinned`` has
-    the services that a move may have pinned, by project."""
+def update_translations(session: Session, applied: Plan) -> None:
+    """Bring the books, translations and holders of all projects in line with their containers, and record the
+    pins that a plan has given. A project that `up` is adopting gets its book with its first records."""
+    moves = (step for step in applied.steps if isinstance(step, DetachContainer))
+    pinned = group_by_key(step.pinned_for for step in moves if step.pinned_for)
     steps = (
         TranslateAddresses(
             session.fleet.names[0],
             "containers may have other addresses now",
             RemoteProject(name),
-            AddressScope(has_all_hosts=not session.not_asked, pinned=(pinned or {}).get(name, ())),
+            AddressScope(has_all_hosts=not session.not_asked, pinned=pinned.get(name, ())),
         )
-        for name in session.found.books
+        for name in sorted({*session.found.books, *(pinned.keys() & session.found.placements.keys())})
     )
-    apply_plan(session, make_plan(Stage("addresses", tuple(steps))))
+    if plan := make_plan(Stage("addresses", tuple(steps))):
+        apply_plan(session, plan)

@@ -85,14 +85,15 @@ class DetachContainer(HostStep):
     present endpoint settings, kept for reconnecting it.
 
     ``pins`` is None unless `up` chooses the container's addresses. It is then their ``IPAMConfig`` on the new
-    network. ``runs_on`` if it is a user's, and is moved while it runs. A ``warning`` says what the move may
-    leave for the user to do.
+    network, and if they are new, ``pinned_for`` has its project and its service. ``runs_on`` if it is a
+    user's, and is moved while it runs. A ``warning`` says what the move may leave for the user to do.
     """
 
     container: str
     network: str
     settings: Mapping[str, Any] = field(repr=False)
     pins: Mapping[str, Any] | None = field(default=None, repr=False)
+    pinned_for: tuple[str, str] | None = field(default=None, repr=False)
     runs_on: bool = field(default=False, repr=False)
     warning: str = field(default="", repr=False)
 
