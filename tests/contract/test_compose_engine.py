@@ -409,3 +409,22 @@ def test_pinned_container_keeps_its_address_and_starts_only_if_that_is_free(dock
     assert (docker.get_endpoint("web-1"), docker.inspect("web-1")["State"]["Error"]) == ((pin, pin), "")
     docker.do(f"{UP} --detach --force-recreate web")
     assert docker.get_endpoint("web-1")[0] != pin
+
+
+def test_handwork_takes_the_pin_and_the_aliases_and_compose_leaves_it_at_that(docker):
+    docker.create_network("bridge")
+    docker.write("networks: {default: {name: pact, external: true}}", web="")
+    docker.do(f"{UP} --no-start")
+    docker.pin("web-1", pin := "10.231.0.200")
+    docker.do(f"{UP} --detach; docker network disconnect pact pact-web-1")
+    apart = docker.inspect("web-1")
+    assert (apart["State"]["Running"], apart["NetworkSettings"]["Networks"]) == (True, {})
+
+    docker.do("docker network connect --alias=mine pact pact-web-1; docker rename pact-web-1 pact-other")
+    address, asked = docker.get_endpoint("other")
+    aliases = {*docker.inspect("other")["NetworkSettings"]["Networks"]["pact"]["Aliases"]}
+    assert (address not in ("", pin), asked, aliases & {"web", "pinned", "mine"}) == (True, "", {"mine"})
+    docker.do(f"{UP} --detach")
+    assert docker.list_field("Id") == {"other": apart["Id"]}
+    docker.do(f"{UP} --detach --force-recreate")
+    assert [*docker.list_entries()] == ["web-1"]

@@ -5,13 +5,17 @@ import subprocess
 import sys
 
 import pytest
+from tests.kernel.project_fleet.adoption_history import BEGINNINGS, AdoptionHistory
 from tests.kernel.project_fleet.disk_history import LAYOUTS, DiskHistory
+from tests.kernel.project_fleet.handwork_history import HandworkHistory
 from tests.kernel.project_fleet.history import run_history
 from tests.lab.test_released import extract_release
 
 pytestmark = pytest.mark.kernel
 SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "6"))
 DISK_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", len(LAYOUTS)))
+ADOPTION_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", len(BEGINNINGS)))
+HANDWORK_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "3"))
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -27,6 +31,18 @@ def test_no_history_on_disks_of_their_own_breaks_a_promise(project_hosts, seed):
     assert not history.broken, log
     events = ("reboots without its disk", "has its disk again", "is mounted over the data")
     assert [event for event in events if event not in log] == []
+
+
+@pytest.mark.parametrize("seed", range(HANDWORK_SEEDS))
+def test_no_history_with_handwork_on_the_hosts_breaks_a_promise(project_hosts, seed):
+    history = run_history(project_hosts, seed, 10, HandworkHistory)
+    assert not history.broken, "\n".join([*history.log, *history.broken])
+
+
+@pytest.mark.parametrize("seed", range(ADOPTION_SEEDS))
+def test_no_history_that_begins_under_plain_compose_breaks_a_promise(project_hosts, seed):
+    history = run_history(project_hosts, seed, 8, AdoptionHistory)
+    assert not history.broken, "\n".join([*history.log, *history.broken])
 
 
 @pytest.mark.long

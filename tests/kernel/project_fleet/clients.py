@@ -219,6 +219,8 @@ class Clients:
 
     def explains(self, finding):
         """Return whether `check` is right to find fault with some addresses."""
+        if finding.check == "placement.unpinned":
+            return any(run.container.name in finding.containers for run in self.living if not run.is_pinned)
         is_untold = any(f"project {project}" in finding.seen for project in self.untold)
         return is_untold and finding.check.startswith("addresses.")
 
@@ -232,3 +234,5 @@ class Clients:
         self.lost_host, self.failing_over = name, service
         for run in (run for run in self.living if run.host == name):
             run.is_given_up = True
+            # No command can have seen an address that Docker has chosen since the last one.
+            run.is_loose |= not run.is_pinned and run.project in self.untold

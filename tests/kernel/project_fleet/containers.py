@@ -73,12 +73,15 @@ class Container:
     replaces: str = ""
     """The ID of its predecessor, with which its name begins until it ``is_renamed``."""
     is_renamed: bool = True
+    given_name: str = ""
+    """That of a `docker rename` by hand."""
     files: tuple[str, ...] = ()
     """The Compose files that it comes from."""
 
     @property
     def name(self):
-        return self.final_name if self.is_renamed else f"{self.replaces[:12]}_{self.final_name}"
+        usual = self.final_name if self.is_renamed else f"{self.replaces[:12]}_{self.final_name}"
+        return self.given_name or usual
 
     @property
     def final_name(self):

@@ -144,6 +144,8 @@ class Engine:
         self.on_command(words)
         if words[0] == "compose":
             return run_compose(self, folder, words[1:], environment or {})
+        if words[0] == "network" and words[-2] in self.networks:
+            return self._rewire_running(words[1], *parse_options(words[2:], "--alias="))
         if words[0] in ("version", "info", "network"):
             return ""  # A rollback only asks whether the engine answers, and finds no network to remove.
         verb = " ".join(
@@ -166,7 +168,10 @@ class Engine:
                 state = self.find_container(name).state
                 return state if options["format"] == ["{{.State.Status}}"] else ""
             case ["rename", key, name] if name == self.find_container(key).final_name:
-                self.find_container(key).is_renamed = True
+                container = self.find_container(key)
+                container.is_renamed, container.given_name = True, ""
+            case ["rename", key, name]:
+                self.find_container(key).given_name = name
             case ["logs", name]:
                 return self.find_container(name).log
             case ["events"] if options["filter"][1:] == ["event=die"]:
@@ -189,6 +194,21 @@ class Engine:
                 raise DockerError("unknown command: docker buildx")
             case _:
                 return self._run_on_images(verb, names)
+        return ""
+
+    def _rewire_running(self, verb, options, names):
+        """Disconnect or connect a container that runs. It keeps its namespace."""
+        network, container = self.networks[names[0]], self.find_container(names[1])
+        is_connected = network.name in container.endpoints
+        if not container.is_running or verb != ("disconnect" if is_connected else "connect"):
+            raise NotImplementedError((verb, *names))
+        if is_connected:
+            container.endpoints = {n: own for n, own in container.endpoints.items() if n != network.name}
+        else:
+            container.endpoints = container.endpoints | {network.name: Endpoint(options.get("alias", []))}
+            network.assign_addresses(self.name, container)
+            network.on_join(self.name, container)
+        self._write_state_file(container, was_stopped=True)
         return ""
 
     def _run_container(self, image, command, options):
@@ -362,6 +382,7 @@ class Engine:
         endpoints = {name: Endpoint(endpoint.aliases) for name, endpoint in old.endpoints.items()}
         self.remove_containers([old.id], force=True)
         new = replace(old, id=self.make_id(), created=PAST + self._count, starts=0, endpoints=endpoints)
+        new.given_name = ""
         self.containers.append(new)
         self.start_container(new)
         return new

@@ -347,10 +347,15 @@ class History(Operator):
             self.broken.append(f"the undo has failed: {self.error}")
         return ending
 
+    def explains(self, finding):
+        """Return whether `check` is right to say something of a shop that is in order."""
+        return self.clients.explains(finding)
+
     def examine_success(self, was_settled):
-        is_whole_up = self.task == "up" and not {*ROLES, "api"} & {*self.typed[1:2]}
+        names_service = "--force-recreate" in self.typed or {*ROLES, "api"} & {*self.typed[1:2]}
+        is_whole_up = self.task == "up" and not names_service
         findings = [] if self.away else tool.list_findings(self.open_session())
-        checks = {f.check for f in findings if "shop" in f.seen and not self.clients.explains(f)}
+        checks = {f.check for f in findings if "shop" in f.seen and not self.explains(f)}
         self.is_settled = not self.away and not checks and (was_settled or is_whole_up)
         if self.is_settled or is_whole_up:
             self.accept_running()
