@@ -14,7 +14,9 @@ from tests.kernel.project_fleet.networks import Overlay, Routed
 from tests.lab.marks import CURRENT, CURRENT_ID
 
 from overweave.agent.adoption.requests import RECREATION
+from overweave.agent.model.comparison import compare_container
 from overweave.agent.model.releases import make_release_tag
+from overweave.agent.model.shapes import read_container, read_definition
 from overweave.agent.project.state import get_label, get_name
 from overweave.lab.waiting import wait_for
 
@@ -373,6 +375,33 @@ def test_prune_removes_stopped_containers_and_their_images_and_leaves_one_tag(do
     )
     assert (list(docker.list_entries()), bool(docker.get("/volumes/pact_data"))) == (["web-1"], True)
     assert [tag for tag in docker.list_tags() if tag.startswith("ap")] == ["apz:1"]
+
+
+def test_container_is_what_its_definition_says_and_a_connection_drops_its_mac_address(docker):
+    mac = "02:42:ac:11:65:43"
+    docker.create_network("bridge")
+    docker.write(
+        "networks: {default: {name: pact, external: true}}",
+        web=f"networks: {{default: {{aliases: [www], mac_address: '{mac}'}}}}, ports: ['8432:80'], "
+        "volumes: ['data:/data', './conf/:/conf:ro'], environment: {PRICE: $$5}, command: sleep 2d",
+    )
+    wanted = read_definition(json.loads(docker.do("docker compose config --format=json")), "web")
+
+    def compare():
+        return compare_container(
+            read_container(docker.inspect("web-1"), docker.get("/images/app/json")), wanted
+        )
+
+    docker.do(f"{UP} --no-start")
+    assert docker.list_entries()["web-1"]["NetworkSettings"]["Networks"]["pact"]["MacAddress"] == mac
+    docker.do(f"{UP} --detach")
+    assert (compare(), bool(docker.inspect("web-1")["NetworkSettings"]["Ports"]["80/tcp"])) == ([], True)
+    docker.do("docker stop pact-web-1")
+    saved = docker.read_state_file("web-1")["NetworkSettings"]["Networks"]["pact"]
+    assert (saved["DesiredMacAddress"], saved["NetworkID"]) == (mac, docker.get("/networks/pact")["Id"])
+    docker.pin("web-1", "10.231.0.200")
+    docker.do("docker start pact-web-1")
+    assert [found.aspect for found in compare()] == ["alias", "mac"]
 
 
 @pytest.mark.parametrize("driver", ["bridge", pytest.param("overlay", marks=pytest.mark.long)])
