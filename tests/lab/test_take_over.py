@@ -162,7 +162,10 @@ def test_page_takes_over_a_project_goes_back_and_moves_its_database(backend, lik
             assert (refused.status, "--fetch-files" in fetch.command) == (4, True)
             print(refused.err)
             assert is_short or shop.type("up", *shop.hosts, *fleet).status == 4
-            assert shop.on(1, "docker info -f '{{.Swarm.LocalNodeState}}'; find /srv -name overweave") == "inactive\n"
+            assert (
+                shop.on(1, "docker info -f '{{.Swarm.LocalNodeState}}'; find /srv -name overweave")
+                == "inactive\n"
+            )
             assert f"`overweave up --fetch-files {' '.join(shop.hosts)}`" in " ".join(refused.err.split())
             fetched = type_page_command(shop, fetch).ok()
             print(fetched.out, fetched.err)
