@@ -109,8 +109,9 @@ def test_fetched_files_are_private_and_make_an_adoption_that_recreates_nothing(s
     assert not shop.plan().plan
 
 
-def test_fetch_overwrites_nothing_and_takes_the_env_files_of_the_override(shop):
+def test_fetch_overwrites_nothing_and_takes_the_env_files_of_the_override(shop, monkeypatch):
     shop.write_files()
+    monkeypatch.chdir(shop.folder)
     shop.b.do("mkdir /srv/secrets; echo A=1 > /srv/secrets/web.env")
     (shop.folder / "web.env").symlink_to("/srv/secrets/web.env")
     shutil.copytree(shop.folder, shop.there, symlinks=True)
@@ -119,9 +120,11 @@ def test_fetch_overwrites_nothing_and_takes_the_env_files_of_the_override(shop):
     (shop.there / ".env").write_text("PASSWORD=theirs\n")
     shop.b.engine.run(THERE, "compose", "-f", "compose.yaml", "-f", "prod.yaml", "up", "-d")
     (shop.folder / ".env").write_text("PASSWORD=mine\n")
+    (shop.folder / "compose.yaml").rename(shop.folder / "docker-compose.yml")
     for _ in range(2):
         _, options = shop.fetch()
-    assert options == ["--compose", "compose.yaml:prod.yaml"]
+    assert options == ["--compose", "docker-compose.yml:prod.yaml", "--env-file", ".env.on-host"]
+    assert not (shop.folder / "compose.yaml").exists()
     assert {path.name: path.read_text() for path in shop.folder.glob("*env*")} == {
         ".env": "PASSWORD=mine\n",
         ".env.on-host": "PASSWORD=theirs\n",
@@ -161,7 +164,7 @@ def test_rollback_brings_back_what_ran_although_its_folder_was_edited_and_a_shel
     for name in (".env", "compose.override.yaml"):
         (shop.there / name).unlink()
     (shop.folder / "conf/new").write_text("new")
-    assert "may have come from the shell" not in shop.refuse()
+    assert "may have come from the shell" in shop.refuse()
 
     planned = shop.type("up --drop-settings").planned
     assert next(planned.projects[0].adoption.describe()) == "recreated: db, web"
@@ -216,6 +219,14 @@ def test_adoption_that_is_cut_off_at_any_step_keeps_one_release_of_what_ran(proj
         shop.type("rollback")
         assert (shop.describe(), shop.read_history()["current"]) == (before, 1), steps[index]
     assert index > 5
+
+
+def test_containers_that_no_release_can_describe_are_adopted_only_on_request(shop):
+    shop.start_by_hand({"odd": {"image": "Not An Image"}}).fetch()
+    (shop.folder / "compose.override.yaml").unlink()
+    assert "can't be kept for a rollback" in shop.refuse()
+    lines = shop.type("up --drop-settings").planned.projects[0].adoption.describe()
+    assert "no rollback can return" in "".join(lines)
 
 
 def test_service_that_only_the_host_has_comes_back_with_a_rollback(shop):

@@ -202,7 +202,7 @@ services:
     ports: ["127.0.0.1:8081:80", "9000-9001:9000-9001/udp", "70"]
     volumes: ["./www:/www:ro", "data:/data", "bound:/bound", /anonymous]
     tmpfs: ["/run/own:size=1m"]
-    secrets: [key]
+    secrets: [key, gone]
     configs: [{source: inline, target: /inline}]
     networks: {default: {aliases: [site]}, back: {}}
     healthcheck: {test: "test -z \\"$$SICK\\"", interval: 1s, timeout: 5s, retries: 2}
@@ -238,7 +238,7 @@ networks: {back: {internal: true}}
 volumes:
   data: {labels: {kept: "yes"}}
   bound: {driver_opts: {type: none, o: bind, device: "${PWD}/bound"}}
-secrets: {key: {file: ./key}}
+secrets: {key: {file: ./key}, gone: {file: ./gone}}
 configs: {inline: {content: "of the ${OF_SHELL:-clone}"}}
 """
 )
@@ -260,7 +260,7 @@ def describe_containers(project):
                 "mounts": {
                     m["Destination"]: (m["Source"], m["RW"])
                     for m in found["Mounts"]
-                    if m["Destination"] != "/inline"
+                    if m["Destination"] not in ("/inline", "/run/secrets/gone")
                 },
                 "networks": sorted(found["NetworkSettings"]["Networks"]),
             }
@@ -276,11 +276,14 @@ def two_hosts(tmp_path):
 
 
 def test_failed_adoption_returns_to_all_settings_of_the_containers_whatever_their_folder_has(two_hosts):
-    odd, files = Project(two_hosts, "odd"), {"www/index.html": "hi", "bound/seed": "", "key": "theirs"}
+    odd, files = (
+        Project(two_hosts, "odd"),
+        {"www/index.html": "hi", "bound/seed": "", "key": "theirs", "gone": "!"},
+    )
     odd.write({**files, "compose.yaml": UNUSUAL.replace("EMPTY:", "SICK: x, EMPTY:"), "key": "mine"})
     odd.on(1, "mkdir -p /opt/odd/www /opt/odd/bound")
     write_on_host(two_hosts, "/opt/odd", {**files, "compose.yaml": UNUSUAL})
-    odd.on(1, "cd /opt/odd; OF_SHELL=shell docker compose up -d; echo planted > compose.yaml")
+    odd.on(1, "cd /opt/odd; OF_SHELL=shell docker compose up -d; echo planted > compose.yaml; rm gone")
     odd.on(1, "docker exec odd-web-1 touch /data/row /bound/row /anonymous/row")
     before = describe_containers(odd)
     refused = odd.up("--dry-run")
@@ -291,9 +294,9 @@ def test_failed_adoption_returns_to_all_settings_of_the_containers_whatever_thei
     assert "changes the mount /run/secrets/key; gets the variable SICK" in " ".join(failed.out.split())
     assert "odd is back at release 1" in failed.said, failed
     assert describe_containers(odd) == before
-    shown = "cat /inline /run/secrets/key /data/row /bound/row /anonymous/row; hostname"
+    shown = "cat /inline /run/secrets/key /run/secrets/gone /data/row /bound/row /anonymous/row; hostname"
     assert (
-        odd.on(1, f"docker exec $(docker compose ps -q web) sh -c '{shown}'") == "of the shelltheirsfront\n"
+        odd.on(1, f"docker exec $(docker compose ps -q web) sh -c '{shown}'") == "of the shelltheirs!front\n"
     )
     assert "plain Compose" in odd.fab("releases").ok().out
     odd.fab("check").ok()

@@ -38,7 +38,7 @@ class FoundContainer(TypedDict):
     - ``defaults``: the ``Config`` of its image.
     - ``volumes``: the engine's description of each one that it mounts, by name.
     - ``fleet_networks``: those of its host that span the hosts.
-    - ``copied``: by target, the secrets and configs that Compose has copied into it.
+    - ``copied``: by target, the secrets and configs that Compose has copied into it, or whose files are gone.
     """
 
     inspected: dict[str, Any]
@@ -69,7 +69,7 @@ def inspect_containers(
         image_id, mounts = inspect_container_image(project, entry).id, inspected["Mounts"] or ()
         image = project.engine.get(f"/images/{image_id}/json") if image_id else {}
         names = (mount["Name"] for mount in mounts if mount["Type"] == "volume")
-        unmounted = {*targets[service]} - {mount["Destination"] for mount in mounts}
+        unmounted = {*targets[service]} - {m["Destination"] for m in mounts if os.path.exists(m["Source"])}
         found[service] = FoundContainer(
             inspected=inspected,
             defaults=image.get("Config") or {},

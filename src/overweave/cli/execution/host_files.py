@@ -15,7 +15,7 @@ from overweave.core.compose import ComposeSource
 from overweave.core.errors import UsageError
 from overweave.core.printable import to_safe_line
 from overweave.inventory.compose.read import read_project_name
-from overweave.projects.adoption.host_files import Fetched, fetch_origin_files
+from overweave.projects.adoption.host_files import BESIDE_SUFFIX, Fetched, fetch_origin_files
 
 from .executor import FleetContext
 from .options import Options
@@ -51,8 +51,8 @@ def fetch_host_files(
 def _describe_files(fetched: Sequence[Fetched], folder: Path) -> Iterator[str]:
     for host, file, path, is_new in fetched:
         name, source = os.path.relpath(path), f"{file.path} on {host}"
-        if path != folder / file.name and os.path.lexists(folder / file.name):
-            yield f"{name}: fetched from {source}; your {file.name} differs, and stays"
+        if BESIDE_SUFFIX in path.name and (file.is_main or os.path.lexists(folder / file.name)):
+            yield f"{name}: fetched from {source}; yours differs, and stays"
         else:
             yield f"{name}: fetched from {source}" if is_new else f"{name}: the same as {source}"
         if is_new and file.is_exposed:

@@ -227,6 +227,8 @@ class ProjectWriter:
             target, kind = mount["Destination"], mount["Type"]
             entry = {"type": kind, "target": target, "read_only": not mount["RW"]}
             more = asked.get(target, {})
+            if target in adoptee.found["copied"]:
+                continue
             if kind == "bind":
                 source = self._write_path(adoptee, mount["Source"], target, "./")
                 label = {"z", "Z"}.intersection(mount.get("Mode", "").split(","))

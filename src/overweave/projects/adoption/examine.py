@@ -14,8 +14,10 @@ from overweave.agent.model.comparison import MISSING, NETWORK, Difference, compa
 from overweave.agent.model.shapes import read_container
 from overweave.agent.model.shipping import find_affected
 from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Activity
 from overweave.inventory.compose.normalize import index_settings
+from overweave.inventory.compose.text import ComposeError
 from overweave.overlay.session import Session
 from overweave.projects.planning.intent import Intent
 from overweave.projects.planning.packing import Packer
@@ -41,8 +43,7 @@ PROXY_VARIABLES = [
 
 
 def examine_adoption(session: Session, bundle: Bundle, states: States, intent: Intent) -> Adoption | None:
-    """Return what taking over would mean; None if all containers are ours. Raises `Refused` if they can't be
-    kept as a release."""
+    """Return what taking over would mean; None if all containers are ours."""
     session.progress("", Activity(f"comparing the containers of {bundle.name} with your files"))
     by_host = session.each(states, lambda host: _find_adoptees(session, bundle, states, host)).all()
     adoptees = [adoptee for own in by_host.values() for adoptee in own]
@@ -58,14 +59,16 @@ def examine_adoption(session: Session, bundle: Bundle, states: States, intent: I
     )
     unrecorded = [adoptee for adoptee in adoptees if _is_unrecorded(states, adoptee)]
     with translate_parse_errors("the containers of the project can't be read", host=""):
-        return Adoption(
-            project=bundle.name,
-            differences={(a.name, a.host): _compare_adoptee(session, bundle, a) for a in compared},
-            host_files=list(dict.fromkeys(files)),
-            release=describe_release(bundle, unrecorded, intent.choices.replaced_paths)
-            if unrecorded
-            else None,
-        )
+        differences = {(a.name, a.host): _compare_adoptee(session, bundle, a) for a in compared}
+        adoption = Adoption(bundle.name, differences, host_files=list(dict.fromkeys(files)))
+        if not unrecorded:
+            return adoption
+        try:
+            return replace(
+                adoption, release=describe_release(bundle, unrecorded, intent.choices.replaced_paths)
+            )
+        except ComposeError as e:
+            return replace(adoption, obstacle=to_safe_line(e.message))
 
 
 def _find_adoptees(session: Session, bundle: Bundle, states: States, host: str) -> list[Adoptee]:
@@ -118,11 +121,12 @@ def _compare_adoptee(session: Session, bundle: Bundle, adoptee: Adoptee) -> list
     paths = [*attached, *service.host_inputs]
     files = bundle.remote.call(session, adoptee.host, read_host_files, paths) if paths else {}
     contents = {path: file["text"].encode(errors="surrogateescape") for path, file in files.items()}
+    variables = {**bundle.variables.values, "COMPOSE_PROJECT_NAME": bundle.name}
     with tempfile.TemporaryDirectory(prefix="overweave-") as work:
         copies = {path: Path(work, str(n)) for n, path in enumerate(service.host_inputs) if path in contents}
         for path, copy in copies.items():
             copy.write_bytes(contents[path])
-        wanted = describe_wanted(adoptee, service, real.shape, bundle.variables.values, copies)
+        wanted = describe_wanted(adoptee, service, real.shape, variables, copies)
     for source, target in attached.items():
         own = service.attached.get(path := service.attachment_targets[target], {}).get(".")
         if own and source in contents and hashlib.sha256(contents[source]).hexdigest() != own.signature:
@@ -143,7 +147,9 @@ def _list_host_only(
     for file in files:
         local = folder / (bundle.files[0] if file.is_main else file.name)
         if not any(map(file.is_at, used)):
-            yield HostOnlyFile(host, file.path, is_read=local in used, options=(*origin.list_options(),))
+            yield HostOnlyFile(
+                host, file.path, is_read=local in used, options=(*origin.list_options(folder, {}),)
+            )
 
 
 def foresee_adoption(

@@ -46,14 +46,18 @@ class Origin(NamedTuple):
         path = os.path.normpath(path)
         return os.path.relpath(path, self.folder) if is_within(path, self.folder) else os.path.basename(path)
 
-    def list_options(self) -> list[str]:
-        """Return the options with which `up` reads what Compose has read; none if it does so anyway."""
-        files, env_files = [*map(self.name_file, self.files)], [*map(self.name_file, self.env_files)]
+    def list_options(self, folder: Path, renamed: Mapping[str, str]) -> list[str]:
+        """Return the options with which `up` reads in a ``folder`` what Compose has read; none if it does so
+        anyway. ``renamed`` has the files that have other names there."""
+        files = [renamed.get(path) or self.name_file(path) for path in self.files]
+        env_files = [renamed.get(path) or self.name_file(path) for path in self.env_files]
         is_usual = files[0] in DEFAULT_FILES and {*files[1:]} <= {*DEFAULT_OVERRIDES} if files else True
-        options = [] if is_usual else ["--compose", ":".join(files)]
-        return options + [
-            word for name in env_files if env_files != [ENV_FILE] for word in ("--env-file", name)
-        ]
+        options = (
+            [] if is_usual else ["--compose", ":".join(os.path.relpath(folder / name) for name in files)]
+        )
+        if env_files != [ENV_FILE]:
+            options += (word for name in env_files for word in ("--env-file", os.path.relpath(folder / name)))
+        return options
 
 
 @dataclass(frozen=True, repr=False)
@@ -169,7 +173,10 @@ def fetch_origin_files(session: Session, project: str, folder: Path) -> tuple[li
             files = read_origin_files(session, host, project, origin)
             known = {(entry.host, entry.file.path) for entry in fetched}
             fetched += (_write_file(host, file, folder) for file in files if (host, file.path) not in known)
-            options = options or (origin.list_options() if files else [])
+            renamed = {
+                entry.file.path: _choose_name(entry, folder) for entry in fetched if entry.host == host
+            }
+            options = options or (origin.list_options(folder, renamed) if files else [])
     if not fetched:
         raise Refused(
             f"no host has files from which plain Compose has started {project}",
@@ -178,12 +185,24 @@ def fetch_origin_files(session: Session, project: str, folder: Path) -> tuple[li
     return fetched, options
 
 
+def _find_own_main_file(file: OriginFile, folder: Path) -> str:
+    """Return the user's file that takes the place of a host's first Compose file; "" if there is none."""
+    names = DEFAULT_FILES if file.name in DEFAULT_FILES else [file.name]
+    return next((name for name in names if file.is_main and (folder / name).is_file()), "")
+
+
+def _choose_name(fetched: Fetched, folder: Path) -> str:
+    return _find_own_main_file(fetched.file, folder) or os.path.relpath(fetched.path, folder)
+
+
 def _write_file(host: str, file: OriginFile, folder: Path) -> Fetched:
     """Write a file under its name, or else beside the user's own. Only those that containers read keep their
     mode."""
     is_active = bool(ACTIVE_NAME.search(file.name))
     beside = (file.name.replace("/", "_") if is_active else file.name) + BESIDE_SUFFIX
-    names = [*([] if is_active else [file.name]), beside, *(f"{beside}-{n}" for n in range(2, 100))]
+    # Under another of its usual names, a Compose file could outrank the user's.
+    usual = [] if is_active else [_find_own_main_file(file, folder) or file.name]
+    names = [*usual, beside, *(f"{beside}-{n}" for n in range(2, 100))]
     path = next((p for p in map(folder.joinpath, names) if file.is_at(p) or not os.path.lexists(p)), None)
     if path and file.is_at(path):
         return Fetched(host, file, path, is_new=False)

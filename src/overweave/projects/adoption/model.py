@@ -47,14 +47,15 @@ class Adoption:
     """The services that plain Compose has started.
 
     - ``differences``: between their containers and the user's files.
-    - ``release``: what the run keeps of them; None if an earlier one has done that.
+    - ``release``: what the run keeps of them; None if an earlier one has done that, or for an ``obstacle``.
     - ``recreations``: whether they get new containers, as far as that is known.
     """
 
     project: str
     differences: Mapping[Pair, Sequence[Difference]]
     host_files: Sequence[HostOnlyFile]
-    release: AdoptedRelease | None
+    release: AdoptedRelease | None = None
+    obstacle: str = ""
     recreations: Mapping[Pair, bool] = field(default_factory=dict)
 
     @property
@@ -77,6 +78,8 @@ class Adoption:
             if differences:
                 yield to_safe_line(f"{names[pair]} {describe_differences(differences)}", MAX_LINE_LENGTH)
         yield from (to_safe_line(line, MAX_LINE_LENGTH) for line in describe_files(self.host_files))
+        if self.obstacle:
+            yield f"no rollback can return to what runs now: {self.obstacle}"
         if self.release:
             yield "what runs now is kept as a release, to which a rollback and a failed run return"
 
@@ -100,6 +103,11 @@ class Adoption:
 
     def list_refusals(self, choices: Choices) -> Iterator[Refused]:
         """Refuse to drop a port, a variable or a mount, and to change anything for want of a file."""
+        if self.obstacle:
+            yield Refused(
+                f"what runs of {self.project} can't be kept for a rollback: {self.obstacle}",
+                hint="`--drop-settings` takes it over without a way back",
+            )
         for host in dict.fromkeys(host for _, host in self.differences):
             files = [file for file in self.host_files if file.host == host]
             lacks_files = not all(file.is_read for file in files)
@@ -135,8 +143,8 @@ def _list_ways_on(files: Sequence[HostOnlyFile]) -> Iterator[str]:
         yield "`overweave up --fetch-files` copies the host's files into your folder, and overwrites none"
         if options := files[0].options:
             yield f"`{to_safe_line(shlex.join(options), 500)}` reads the files that Compose was given"
-    else:
-        yield "add them to your files; a variable may have come from the shell that started the project"
+    if all(file.is_read for file in files):
+        yield "add the settings to your files; a variable may have come from the shell that started it"
     yield "`--drop-settings` goes on without them"
 
 

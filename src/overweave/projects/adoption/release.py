@@ -15,7 +15,6 @@ from overweave.agent.model.shipping import READ_ONLY, WRITABLE
 from overweave.agent.project.snapshots import digest_settings
 from overweave.agent.project.state import parse_time
 from overweave.core.compose import ComposeSource
-from overweave.core.errors import Refused
 from overweave.core.grouping import group_by_key
 from overweave.inventory.compose.text import ComposeError
 from overweave.projects.planning.shipment import contains_path
@@ -66,7 +65,7 @@ def describe_release(
     bundle: Bundle, adoptees: Sequence[Adoptee], replaced: Collection[str]
 ) -> AdoptedRelease:
     """Return the release of some containers. The run gives the ``replaced`` paths the user's files. Raises
-    `Refused` if a rollback could not read it."""
+    `ComposeError` if a rollback could not read it."""
     by_service = group_by_key((adoptee.name, adoptee) for adoptee in adoptees)
     writer = ProjectWriter(bundle.name, {name: found[0] for name, found in by_service.items()})
     common = writer.write_common_files()
@@ -101,10 +100,7 @@ def _read_as_release(project: str, adoptees: Sequence[Adoptee], files: Files) ->
         try:
             return read_bundle(source, hosts, Reading(builds=False, saved=SavedFiles(root, {})))
         except ComposeError as e:
-            raise Refused(
-                f"what runs of {project} can't be kept for a rollback: {e.message.replace(f'{folder}/', '')}",
-                hint="remove that service's containers with `docker rm --force`, and run this again",
-            ) from e
+            raise ComposeError(e.message.replace(f"{folder}/", "")) from e
 
 
 def _list_shared_files(
