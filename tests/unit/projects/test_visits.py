@@ -78,6 +78,11 @@ def test_rollback_is_named_only_if_it_leads_to_a_release_that_answered(answered,
     assert explain_trouble(find_trouble(BROKEN), {"shop": states}).fix.startswith(command)
 
 
+def test_port_that_refuses_is_opened_by_a_restart():
+    trouble = find_trouble(BROKEN._replace(answer=Answer(problem="refuses the connection")))
+    assert f"`docker restart {BROKEN.container}` there" in explain_trouble(trouble, {}).fix
+
+
 def test_logs_are_those_of_the_proxy_and_of_the_services_that_it_probably_calls():
     def list_services(visit, *started):
         suspects = list_suspects(find_trouble(visit), {"shop": make_states()}, [("shop", n) for n in started])

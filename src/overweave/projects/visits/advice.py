@@ -104,6 +104,9 @@ def _iter_next_steps(trouble: Trouble, projects: Mapping[str, States]) -> Iterat
         # Another project has the site in its record if its change has broken it.
         names = sorted(projects, key=lambda name: name == visit.project)
         yield from [*filter(None, (advise_on_rollback(name, projects[name], visit) for name in names))][:1]
+        # If docker-proxy has died, the port is gone for the host itself and for IPv6, and no log says so.
+        if visit.answer.problem.startswith("refuses"):
+            yield f"`docker restart {shlex.quote(visit.container)}` there opens the port anew"
     elif not (visit.has_answered or visit.name):
         yield (
             "if it wants a host name, list that under `visits:` in the inventory; if it speaks no HTTP, give "

@@ -230,6 +230,11 @@ HANDWORK = (
         [on(1, "sysctl net.ipv4.ip_forward=0")],
         by_hand=[on(1, "sysctl net.ipv4.ip_forward=1")],
     ),
+    Event(
+        "docker-proxy killed",
+        [on(1, "kill $(ss -Hltnp 'sport = :8080' | grep -oP 'pid=\\K[0-9]+')")],
+        undo=[restart(1, "nginx")],
+    ),
 )
 HARMFUL = (*STOPS, *CRASHES, *HANGS, *APPLICATION, *PROXY, *HANDWORK, *DISKS)
 """The disks come last, as two servers on one folder may damage the database."""
@@ -291,11 +296,6 @@ HARMLESS = (
         "unknown user agents are refused",
         [configure_nginx("if ($http_user_agent !~ curl) { return 403; }")],
         undo=[RESET_NGINX],
-    ),
-    Event(
-        "docker-proxy killed",
-        [on(1, "kill $(ss -Hltnp 'sport = :8080' | grep -oP 'pid=\\K[0-9]+')")],
-        undo=[restart(1, "nginx")],
     ),
     Event(
         "nginx hangs up on calls without the site's name",

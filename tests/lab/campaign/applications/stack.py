@@ -55,6 +55,8 @@ until [ "$(get $site/$number)" = True ]; do
     sleep 0.5
 done
 """
+LOCAL_VISIT = f"curl -fso /dev/null -m 5 -u guest:guest -H Host:{SITE} 127.0.0.1:8080/style.css || echo local"
+"""As a proxy on the host would call. That goes through docker-proxy, and not through the firewall."""
 SAMPLES = "/run/samples"
 SAMPLER = f"""\
 while sleep 1; do
@@ -140,9 +142,11 @@ class Shop(Project):
         return self.bed.run(*command.split(), *self.fleet)
 
     def visit(self) -> str:
-        """Browse and order from another host, and return the first step that fails, or "" for none."""
+        """Browse and order from another host, then call from nginx's own. Return the first step that fails, or
+        "" for none."""
         front, _, visitor = self.bed.hosts
-        return self.bed.do(visitor.name, f"sh -c {shlex.quote(VISIT)} {front.address}").strip()
+        failed = self.bed.do(visitor.name, f"sh -c {shlex.quote(VISIT)} {front.address}").strip()
+        return failed or self.bed.do(front.name, LOCAL_VISIT).strip()
 
     def works(self) -> bool:
         return not self.visit()
