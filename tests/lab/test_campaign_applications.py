@@ -39,7 +39,7 @@ def test_verdicts_match_what_visitors_get_and_printed_fixes_work(shop, backend):
         outcomes.extend(run_event(shop, event) for event in events if event.listed or event in DISKS)
     finally:
         print(f"\n{backend}\n{format_table(outcomes)}", flush=True)
-    assert not [one.event.name for one in outcomes if one.problems or not (one.is_right or one.event.limit)]
+    assert not [one.event.name for one in outcomes if one.problems or not one.is_right]
 
 
 def test_monitors_raise_no_alarm_in_ten_minutes_of_releases_rollbacks_drains_and_jobs(shop):

@@ -111,7 +111,7 @@ def _observe_harmful(shop: Shop, outcome: Outcome) -> None:
     monitors = Monitors(shop.bed)
     assert holds_within(is_broken, 15), "the event has done no harm"
     # `check` comes second, as for an operator: a third crash or a failed health check takes its time.
-    holds_within(lambda: bool(monitors.list_alarms()), 15 if outcome.event.limit else NOTICE_SECONDS)
+    holds_within(lambda: bool(monitors.list_alarms()), NOTICE_SECONDS)
     _note(f"monitors: {monitors.list_alarms()}")
     # A monitor that is red only for a moment fires no alert.
     lasting = Monitors(shop.bed)
@@ -218,7 +218,7 @@ def format_row(outcome: Outcome) -> tuple[str, ...]:
     report = outcome.report
     errors = (*remedies.list_errors(report), *report["failures"]) if report else ()
     return (
-        outcome.event.name + (" (known)" if outcome.event.limit else ""),
+        outcome.event.name + (" (listed)" if outcome.event.listed else ""),
         outcome.broken or "nothing",
         *outcome.verdicts.values(),
         outcome.fix,
@@ -235,10 +235,8 @@ def format_table(outcomes: Sequence[Outcome]) -> str:
     harmful = sum(bool(outcome.broken) for outcome in judged)
     lines.append(f"{harmful} events did harm, {len(judged) - harmful} none")
     for judge in ("check", "monitor"):
-        misses = [outcome.event for outcome in judged if outcome.verdicts[judge] == "MISS"]
-        known = sum(bool(event.limit) for event in misses)
+        misses = sum(outcome.verdicts[judge] == "MISS" for outcome in judged)
         false_alarms = sum(outcome.verdicts[judge] == "FALSE ALARM" for outcome in judged)
-        lines.append(f"{judge}: {len(misses)} misses ({known} known), {false_alarms} false alarms")
-    lines += (f"known limit: {one.event.name}: {one.event.limit}" for one in judged if one.event.limit)
+        lines.append(f"{judge}: {misses} misses, {false_alarms} false alarms")
     lines += (f"problem: {one.event.name}: {problem}" for one in outcomes for problem in one.problems)
     return "\n".join(lines)

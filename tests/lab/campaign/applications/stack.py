@@ -142,8 +142,8 @@ class Shop(Project):
         return self.bed.run(*command.split(), *self.fleet)
 
     def visit(self) -> str:
-        """Browse and order from another host, then call from nginx's own. Return the first step that fails, or
-        "" for none."""
+        """Browse and order from another host, and call from that of nginx. Return the first step that
+        fails, or "" for none."""
         front, _, visitor = self.bed.hosts
         failed = self.bed.do(visitor.name, f"sh -c {shlex.quote(VISIT)} {front.address}").strip()
         return failed or self.bed.do(front.name, LOCAL_VISIT).strip()

@@ -22,7 +22,6 @@ class Event:
     - ``listed``: it happens while the inventory lists visits. No other visit could tell its harm.
     - ``by_hand``: what no printed command can do, such as deleting a bad order. It precedes the fixes.
     - ``undo``: ends the event if no fix has.
-    - ``limit``: why the harm can't be seen from outside a container.
     - ``endangers_data``: it is harmful although visitors notice nothing yet.
     - ``interrupts``: the shop is down for a while, so only the verdicts after its return count.
     - ``warning``: the check that has to warn.
@@ -35,7 +34,6 @@ class Event:
     listed: bool = False
     by_hand: Sequence[Step] = ()
     undo: Sequence[Step] = ()
-    limit: str = ""
     endangers_data: bool = False
     interrupts: bool = False
     warning: str = ""
