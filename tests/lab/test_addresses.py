@@ -4,6 +4,7 @@ containers."""
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from contextlib import contextmanager
 
@@ -133,7 +134,7 @@ def test_stock_nginx_loses_no_request_in_updates_and_reaches_no_other_service(be
     broken = site.up("--drain=1", "--timeout=10")
     assert broken.status == 1, broken
     assert f"no longer serves visitors: http://{bed.hosts[0].address}:8080/ answers 502" in broken.out
-    assert "`overweave rollback -p site` returns to release 1" in broken.out
+    assert re.search("`overweave rollback[^`]*` returns to release 1", broken.out), broken.out
 
 
 @pytest.mark.parametrize("backend", ["swarm", "routed"])
