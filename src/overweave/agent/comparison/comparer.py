@@ -48,6 +48,7 @@ class ContainerComparer:
         self._engine, self._may_wait = engine, may_wait
         self._networks: dict[str, Any] = {}
         self._running: set[tuple[str, str]] = set()
+        self._listed: set[tuple[str, str]] | None = None
         self._surplus: set[str] = set()
 
     def look_around(self, entries: Sequence[Any]) -> None:
@@ -55,6 +56,7 @@ class ContainerComparer:
         running = (entry for entry in entries if entry["State"] == "running")
         self._running = {pair for entry in running for pair in _list_network_ids(entry).items()}
         self._networks = {key: self._networks[key] for _, key in self._running if key in self._networks}
+        self._listed = None
         self._surplus = {entry["Id"] for entry in list_surplus(entries)}
 
     def read(self, container: Any) -> Reading:
@@ -105,14 +107,18 @@ class ContainerComparer:
             self._networks[network_id] = self._engine.get(f"/networks/{network_id}")
         return self._networks[network_id]
 
+    def _list_networks(self) -> set[tuple[str, str]]:
+        """Return the name and the ID of each network that the engine lists. It is asked once."""
+        if self._listed is None:
+            self._listed = {(network["Name"], network["Id"]) for network in self._engine.get("/networks")}
+        return self._listed
+
     def _iter_dead_networks(self, entry: Any) -> Iterator[str]:
         """Yield the networks that a stopped container will look for in vain: it goes by their IDs."""
         for name, key in _list_network_ids(entry).items():
             if name in BUILTIN_NETWORKS or (name, key) in self._running:
                 continue
-            known = self._running
-            if self._may_wait:
-                known = {(network["Name"], network["Id"]) for network in self._engine.get("/networks")}
+            known = self._list_networks() if self._may_wait else self._running
             # A worker lists only the overlays that are in use. The project's own are, by their anchors.
             must_be_listed = self._may_wait and name.startswith(f"{get_label(entry, 'project')}_")
             if (name, key) not in known and (must_be_listed or name in dict(known)):
