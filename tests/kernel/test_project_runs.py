@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 from tests.kernel.project_fleet import tool
+from tests.kernel.project_fleet.compose_files import DockerError
 from tests.kernel.test_project_data import Shop
 
 from overweave.core.compose import ComposeSource
@@ -201,6 +202,23 @@ def test_pull_for_a_run_leaves_the_tag_of_the_release(shop):
     assert not shop.plan().plan
     shop.type("up --pull")
     assert shop.find(shop.a, "web").image_id == container.image_id
+
+
+def test_run_that_fails_after_its_pull_gives_the_tag_back(shop, monkeypatch):
+    write_files(shop, db=DB, web=WEB)
+    shop.a.engine.pull_image("former")
+    shop.a.engine.images["web"] = former = shop.a.engine.images.pop("former")
+    shop.type("up")
+
+    def fail_after_pulling(words):
+        if words[0] == "pull":
+            shop.a.engine.pull_image("web")
+            raise DockerError("no space left on device")
+
+    monkeypatch.setattr(shop.a.engine, "on_command", fail_after_pulling)
+    with pytest.raises(OverweaveError, match="no space left"):
+        run(shop, "web", pull=True)
+    assert shop.a.engine.images["web"] == former
 
 
 def test_run_changes_no_data_under_a_deployed_service(shop):

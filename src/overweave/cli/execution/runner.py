@@ -78,8 +78,10 @@ class TaskRun:
         )
         from overweave.overlay.gather import gather_facts
 
-        from .projects import list_all_sources
+        from .projects import Selection, describe_separate_projects, list_all_sources
 
+        if line := describe_separate_projects(self.session.fleet, Selection(list(files or ()), "", None)):
+            self.progress("", line)
         self.progress("", Activity("reading the Compose files"))
         sources = list_all_sources(self.session.fleet, files)
         self._note_routed_feature(projects := read_projects(sources, self.session.fleet.names))
