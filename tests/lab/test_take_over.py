@@ -355,9 +355,9 @@ volumes: {data: }
     adopted.on(1, "mkdir -p /opt/adopted/www")
     write_on_host(two_hosts, "/opt/adopted", files)
     adopted.on(1, "cd /opt/adopted; docker compose up -d")
-    for project, places in ((started, started.place(db=2, web=12)), (adopted, ())):
+    for project, options in ((started, ["--start-empty", "db", *started.place(db=2, web=12)]), (adopted, ())):
         project.write(files)
-        project.up(*places, seconds=900, **former).ok()
+        project.up(*options, seconds=900, **former).ok()
     for project in (started, adopted):
         with project.expect_restarts():
             report = json.loads(project.up("--json", seconds=900).ok().out)
