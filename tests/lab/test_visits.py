@@ -1,0 +1,222 @@
+"""A stock nginx in front of an application, beside ports that must not be called."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from benchmarks import stock_image
+from cryptography.hazmat.primitives import serialization
+from tests.lab.marks import CURRENT
+from tests.lab.projects import Project
+from tests.lab.swarms import create_swarm_bed
+from tests.unit.agent.visits.test_visit_request import make_certificate
+
+pytestmark = pytest.mark.lab
+
+SECRET = "correct-horse-battery"
+APP = """\
+import http.server, os, sys, time
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        is_broken = os.environ["TEXT"] == "broken" or os.path.exists("/tmp/broken")
+        if is_broken:
+            print("KeyError: PRICES, with", os.environ["DB_PASSWORD"], file=sys.stderr)
+        self.send_response(500 if is_broken else 200)
+        self.end_headers()
+        self.wfile.write(f"{os.environ['TEXT']} for {self.headers['X-Name']}".encode())
+
+time.sleep(float(os.environ["DELAY"]))
+http.server.ThreadingHTTPServer(("", 3000), Handler).serve_forever()
+"""
+NGINX = """\
+user root root; pid /tmp/pid; error_log stderr; events {}
+http {
+  access_log /dev/stdout; client_body_temp_path /tmp; proxy_temp_path /tmp; fastcgi_temp_path /tmp;
+  uwsgi_temp_path /tmp; scgi_temp_path /tmp; proxy_connect_timeout 2s;
+  server {
+    listen 80; listen 443 ssl; ssl_certificate /site/site.pem; ssl_certificate_key /site/site.pem;
+    location / { proxy_pass http://app:3000; proxy_set_header X-Name $host; }
+  }
+}
+"""
+SHOP = f"""\
+x-stock: &stock {{image: "{stock_image.IMAGE}", stop_signal: KILL}}
+services:
+  app:
+    <<: *stock
+    command: python3 /app.py
+    volumes: ["./app.py:/app.py:ro"]
+    environment: {{TEXT: $TEXT, DELAY: "${{DELAY:-0}}", DB_PASSWORD: {SECRET}}}
+  proxy:
+    <<: *stock
+    command: [nginx, -c, /site/nginx.conf, -g, "daemon off;"]
+    volumes: ["./site:/site:ro"]
+    ports: ["8081:80", "127.0.0.1:8443:443"]
+    depends_on: [app]
+"""
+OTHERS = """\
+  db: {<<: *stock, command: database, user: "65534", ports: ["5432:5432", "8080:5432"]}
+  mail:
+    <<: *stock
+    command: nc -ll -p 8000 -e tee -a /tmp/received
+    ports: [{published: "8000", target: 8000, app_protocol: smtp}]
+"""
+
+
+class Shop(Project):
+    """Its commands take the hosts and the project from an inventory."""
+
+    def write_files(self, compose):
+        self.write({"compose.yaml": compose, "app.py": APP, "site/nginx.conf": NGINX})
+        self.write_certificate(days=90)
+        self.write_release("one")
+        self.list_visits(None)
+
+    def write_certificate(self, days):
+        key, certificate = make_certificate(datetime.now(UTC) + timedelta(days=days))
+        pem, plain = serialization.Encoding.PEM, serialization.NoEncryption()
+        private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, plain)
+        self.write({"site/site.pem": (private + certificate.public_bytes(pem)).decode()})
+
+    def write_release(self, text, delay=0):
+        self.write({".env": f"TEXT={text}\nDELAY={delay}\n"})
+
+    def list_visits(self, visits, **more):
+        entry = {"file": str(self.folder), "visits": visits}
+        self.bed.write(self.bed.inventory.name, self.bed.wanted() | {"compose": [entry]} | more)
+
+    def run(self, *words):
+        ran = self.bed.fab(*words)
+        print(f"$ overweave {shlex.join(words)}: {ran.status}", ran.err[-500:], ran.out[-1500:], sep="\n")
+        assert SECRET not in ran.out + ran.err
+        return ran
+
+    def check(self):
+        report = json.loads(self.run("check", "--json").out)
+        return {(f["check"], f["severity"]) for f in report["findings"] if f["check"].startswith("visits.")}
+
+    def count_visits(self, number):
+        return self.on(number, "docker logs shop-proxy-1 2>&1").count('"Overweave-visit"')
+
+
+@pytest.fixture
+def shop(tmp_path):
+    with create_swarm_bed(CURRENT, tmp_path, hosts=2) as bed:
+        for host in bed.hosts:
+            assert host.run(
+                ("docker", "load"), stdin=stock_image.ensure_archive().read_bytes(), timeout=600
+            ).ok
+        yield Shop(bed, "shop")
+
+
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_broken_site_stays_red_until_its_rollback_and_no_other_port_gets_a_byte(shop, backend):
+    shop.write_files(SHOP + OTHERS)
+    shop.list_visits(None, backend=backend)
+    first, second = (f"http://{host.address}:8081/" for host in shop.bed.hosts)
+    out = shop.run("up", "--yes", "--place=app=host2").ok().out
+    assert f"shop answers at {first} (proxy, on host1)" in out
+    assert "https://127.0.0.1:8443/ (proxy, only from host1 itself)" in out
+    before = shop.count_visits(1)
+    assert first in json.loads(shop.run("up", "--json").ok().out)["addresses"]["shop"]
+    assert shop.count_visits(1) == before + 2
+
+    shop.write_release("slow", delay=15)
+    shop.run("up", "--yes").ok()
+
+    shop.write_release("broken")
+    failed = shop.run("up", "--yes", "--timeout=15")
+    assert failed.status == 1
+    assert f"no longer serves visitors: {first} answers 500" in failed.out
+    assert "app | KeyError: PRICES" in failed.out
+    assert shop.run("up").status == 1
+    assert shop.run("status").status == 1
+    # What the hosts have only noted is gone after a reboot.
+    shop.on(1, "rm /run/overweave/cache/answered.json")
+    (remedy,) = set(re.findall(r"`overweave (rollback[^`]*)` returns to release 2", shop.run("doctor").out))
+    shop.run(*remedy.split(), "--yes").ok()
+
+    shop.write_release("slow", delay=15)
+    shop.run("stop", "app").ok()
+    assert "WARNING host1: service proxy" in shop.run("restart", "mail").ok().out
+    shop.run("start", "app").ok()
+    assert shop.check() == set()
+
+    assert shop.on(1, "docker exec shop-mail-1 sh -c 'test ! -e /tmp/received && echo untouched'").strip()
+    log = shop.on(1, "docker logs shop-db-1 2>&1")
+    assert "ready to accept connections" in log
+    assert "startup packet" not in log
+
+    shop.write({"compose.yaml": SHOP.replace(', "127.0.0.1:8443:443"', "") + OTHERS})
+    moved = json.loads(shop.run("up", "--yes", "--place=proxy=host2", "--json").ok().out)
+    assert moved["addresses"] == {"shop": [second]}
+    shop.on(2, "docker exec $(docker ps -qf name=shop-app) touch /tmp/broken")
+    assert shop.check() == {("visits.answer", "error")}
+
+
+def test_release_that_fails_a_listed_visit_is_undone(shop):
+    shop.write_files(SHOP)
+    shop.list_visits(["http://shop.test:8082/"])
+    assert "shop publishes no port 8082" in shop.run("up", "--yes").said
+    page = {"url": "https://shop.test:8443/up", "status": 200, "text": "one for shop.test"}
+    shop.list_visits([page])
+    assert "https://shop.test:8443/up" in shop.run("up", "--yes").ok().out
+
+    shop.write_release("two")
+    failed = shop.run("up", "--yes", "--timeout=15")
+    assert failed.status == 5
+    assert "answers 200 without the text 'one for shop.test'" in failed.said
+    assert "shop is back at release 1" in failed.said
+    assert shop.check() == set()
+
+    # A visit that the old release fails, too, is no reason to go back to that.
+    shop.list_visits([page | {"text": "three"}])
+    assert shop.check() == {("visits.listed", "error")}
+    failed = shop.run("up", "--yes", "--timeout=15")
+    assert failed.status == 1
+    assert "is back at" not in failed.said
+    shop.list_visits([page | {"text": "three"}], check={"accept": [{"finding": "visits.listed"}]})
+    shop.run("check").ok()
+
+    shop.list_visits(page["url"], check={})
+    shop.write_certificate(days=5)
+    assert "has a certificate for https://shop.test:8443/up that expires" in shop.run("up", "--yes").ok().out
+
+    shop.list_visits(False)
+    before = shop.count_visits(1)
+    shop.write_release("broken")
+    assert shop.check() == set()
+    assert "answers at" not in shop.run("up", "--yes").ok().out
+    assert shop.count_visits(1) == before
+
+
+def test_change_that_breaks_the_site_of_another_project_is_red(shop):
+    """Plain Compose has started the proxy, and `up` takes the application over."""
+    shared = "networks: {default: {name: front, external: true}}\n"
+    app, proxy = SHOP.replace("    depends_on: [app]\n", "").split("  proxy:\n")
+    shop.write_files(app + shared)
+    (edge := Shop(shop.bed, "edge")).write_files(f"{app.partition('  app:')[0]}  proxy:\n{proxy}{shared}")
+    shop.list_visits(None)
+    shop.on(1, "docker network create front")
+    for project in (shop, edge):
+        for path in (path for path in project.folder.rglob("*") if path.is_file()):
+            script = f"install -D /dev/stdin /root/{path.relative_to(shop.bed.folder)}"
+            assert shop.bed.hosts[0].run(("sh", "-c", script), stdin=path.read_bytes()).ok
+        shop.on(1, f"cd /root/{project.name}; docker compose up -d")
+    shop.run("deploy-overlay", "--yes").ok()
+    shop.run("apply-networks", "--external=front", "--replace", "--yes").ok()
+    assert shop.on(1, "docker logs edge-proxy-1 2>&1").count('"Overweave-visit"') >= 4
+
+    shop.write_release("broken")
+    failed = shop.run("up", "--yes", "--timeout=15")
+    assert failed.status == 1
+    assert "service proxy of project edge no longer serves visitors" in failed.out
+    assert shop.run("up").status == 1
+    shop.write_release("two")
+    shop.run("up", "--yes").ok()
+    assert json.loads(shop.on(1, "cat /srv/overweave/.state/shop.json"))["answered"] == []
