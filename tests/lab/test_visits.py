@@ -135,7 +135,8 @@ def test_broken_site_stays_red_until_its_rollback_and_no_other_port_gets_a_byte(
     assert f"no longer serves visitors: {first} answers 500" in failed.out
     assert "app | KeyError: PRICES" in failed.out
     assert shop.run("up").status == 1
-    assert shop.run("status").status == 1
+    status = shop.run("status")
+    assert (status.status, "app | KeyError: PRICES" in status.out) == (1, True)
     # What the hosts have only noted is gone after a reboot.
     shop.on(1, "rm /run/overweave/cache/answered.json")
     (remedy,) = set(re.findall(r"`overweave (rollback[^`]*)` returns to release 2", shop.run("doctor").out))
@@ -216,6 +217,7 @@ def test_change_that_breaks_the_site_of_another_project_is_red(shop):
     failed = shop.run("up", "--yes", "--timeout=15")
     assert failed.status == 1
     assert "service proxy of project edge no longer serves visitors" in failed.out
+    assert "app | KeyError: PRICES" in failed.out
     assert shop.run("up").status == 1
     shop.write_release("two")
     shop.run("up", "--yes").ok()

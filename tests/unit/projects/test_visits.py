@@ -9,7 +9,7 @@ from overweave.agent.model.placement import ServiceContainer, make_empty_record
 from overweave.agent.model.visits import Answer, Site, Visit
 from overweave.cli.report.site_addresses import list_addresses
 from overweave.projects.survey.facts import HostState
-from overweave.projects.visits.advice import Trouble, explain_trouble, list_suspects
+from overweave.projects.visits.advice import Trouble, explain_trouble, list_suspects, pick_suspects
 from overweave.projects.visits.memory import remember_after, remember_before
 
 GOOD = Visit("shop", "proxy", "shop-proxy-1", "proxy", "0.0.0.0", 8081, 80, "http", answer=Answer(200))
@@ -83,15 +83,26 @@ def test_port_that_refuses_is_opened_by_a_restart():
     assert f"`docker restart {BROKEN.container}` there" in explain_trouble(trouble, {}).fix
 
 
-def test_logs_are_those_of_the_proxy_and_of_the_services_that_it_probably_calls():
-    def list_services(visit, *started):
-        suspects = list_suspects(find_trouble(visit), {"shop": make_states()}, [("shop", n) for n in started])
-        return [suspect.container.service for suspect in suspects]
+def list_logged(visit, logging=(), started=(), projects=None):
+    suspects = list_suspects(find_trouble(visit), projects or {"shop": make_states()})
+    picked = pick_suspects(visit, suspects, logging, [("shop", name) for name in started])
+    return [suspect.container.service for suspect in picked]
 
-    assert list_services(BROKEN) == ["proxy", "app", "db"]
-    assert list_services(BROKEN, "worker") == ["proxy", "worker", "app"]
-    assert list_services(BROKEN._replace(answer=Answer(problem="refuses the connection"))) == ["proxy"]
-    assert list_services(BROKEN._replace(proxy="traefik", name="shop.test", service="app")) == ["app"]
+
+def test_logs_are_those_of_the_proxy_and_of_the_services_that_it_probably_calls():
+    assert list_logged(BROKEN) == ["proxy"]
+    assert list_logged(BROKEN, SERVICES) == ["proxy", "app", "db"]
+    assert list_logged(BROKEN, ["worker"], started=["db"]) == ["proxy", "worker", "db"]
+    assert list_logged(BROKEN._replace(answer=Answer(problem="refuses the connection")), SERVICES) == [
+        "proxy"
+    ]
+    assert list_logged(BROKEN._replace(proxy="traefik", name="shop.test", service="app"), SERVICES) == ["app"]
+
+
+def test_logs_include_the_project_whose_change_has_broken_the_site():
+    visit = BROKEN._replace(project="edge")
+    assert list_logged(visit, ["app"]) == []
+    assert list_logged(visit, ["app"], projects={"shop": make_states(visit.site)}) == ["app"]
 
 
 def test_log_lines_stay_text_and_have_one_visit():

@@ -44,7 +44,7 @@ from overweave.agent.readiness.waiting import await_services
 from overweave.agent.readiness.watching import watch_services
 from overweave.agent.staging.lent_tags import keep_images, return_tags
 from overweave.agent.staging.staged_data import provide_data
-from overweave.agent.visits.requests import read_logs, visit_sites
+from overweave.agent.visits.requests import list_logging, read_logs, visit_sites
 
 from .console import attach_docker
 from .control import receive_container_files, send_container_files, start_containers
@@ -94,6 +94,7 @@ UNLOCKED: tuple[Any, ...] = (
     find_release_image,
     survey_projects,
     visit_sites,
+    list_logging,
     read_logs,
     send_archive,
     serve_changes,

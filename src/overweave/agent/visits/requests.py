@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import time
 from typing import TYPE_CHECKING
 
 from overweave.agent.project.evidence import read_last_words
@@ -16,6 +18,8 @@ if TYPE_CHECKING:
 
     from overweave.agent.model.visits import Visit, VisitOrder
 
+RECENT_LOG_SECONDS = 30
+
 
 def visit_sites(project: HostProject, order: VisitOrder) -> list[Visit]:
     """Make the visits of an order, and return them with their answers."""
@@ -27,6 +31,19 @@ def visit_sites(project: HostProject, order: VisitOrder) -> list[Visit]:
     if visits:
         save_notes(TASKS_FILE, visits, {entry["Id"] for entry in entries})
     return visits
+
+
+def list_logging(project: HostProject, containers: Sequence[str]) -> list[str]:
+    """Return the IDs of those containers that have logged something lately, or whose log is no file."""
+
+    def is_logging(key: str) -> bool:
+        path = (project.engine.get(f"/containers/{key}/json") or {}).get("LogPath") or ""
+        try:
+            return time.time() - os.path.getmtime(path) < RECENT_LOG_SECONDS
+        except OSError:
+            return True
+
+    return [key for key in containers if is_logging(key)]
 
 
 def read_logs(project: HostProject, containers: Sequence[str], lines: int) -> dict[str, str]:

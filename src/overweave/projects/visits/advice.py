@@ -39,24 +39,40 @@ class Suspect(NamedTuple):
     container: ServiceContainer
 
 
-def list_suspects(
-    trouble: Trouble, projects: Mapping[str, States], started: Collection[tuple[str, str]]
-) -> list[Suspect]:
-    """Return a container of the service behind a visit, and of those that it probably calls: the ones that
-    the run has ``started``, and then the ones that start before it."""
+def list_suspects(trouble: Trouble, projects: Mapping[str, States]) -> list[Suspect]:
+    """Return a container of the service behind a visit, and of each that it may call: those that start before
+    it, the other ones, and those of a project whose change has broken the site."""
     visit = trouble.visit
-    states = projects.get(visit.project, {})
-    placement = find_placement(states) if states else None
-    order = [name for name in placement["services"] if name not in placement["jobs"]] if placement else []
-    order = order or sorted({c.service for state in states.values() for c in state.containers})
+    order = _list_servers(projects.get(visit.project, {}))
     index = order.index(visit.service) if visit.service in order else len(order)
-    others = sorted(
-        (*reversed(order[:index]), *order[index + 1 :]), key=lambda n: (visit.project, n) not in started
-    )
-    is_alone = (visit.proxy and visit.service) or visit.answer.problem.startswith(("refuses", "fails in TLS"))
-    names = [visit.service, *([] if is_alone else others)]
-    found = (next(_iter_containers(states, name, trouble), None) for name in names)
-    return [suspect for suspect in found if suspect][:MAX_SUSPECTS]
+    services = [(visit.project, name) for name in (visit.service, *order[:index][::-1], *order[index + 1 :])]
+    for project, states in projects.items():
+        if project != visit.project and any(map(visit.site.is_same, list_remembered(states))):
+            services += ((project, name) for name in _list_servers(states))
+    if (visit.proxy and visit.service) or visit.answer.problem.startswith(("refuses", "fails in TLS")):
+        del services[1:]
+    found = (next(_iter_containers(projects.get(p, {}), name, trouble), None) for p, name in services)
+    return [suspect for suspect in found if suspect]
+
+
+def _list_servers(states: States) -> list[str]:
+    """Return a project's services without its jobs, in the order of their start if that is known."""
+    if states and (placement := find_placement(states))["services"]:
+        return [name for name in placement["services"] if name not in placement["jobs"]]
+    return sorted({container.service for state in states.values() for container in state.containers})
+
+
+def pick_suspects(
+    visit: Visit, suspects: Sequence[Suspect], logging: Collection[str], started: Collection[tuple[str, str]]
+) -> list[Suspect]:
+    """Return the suspects whose logs are shown: the service behind a visit, those whose containers are
+    ``logging`` just now, and those that the run has ``started``."""
+
+    def weigh(suspect: Suspect) -> tuple[bool, bool, bool]:
+        service = suspect.container.project, suspect.container.service
+        return service == (visit.project, visit.service), suspect.container.id in logging, service in started
+
+    return sorted((s for s in suspects if any(weigh(s))), key=weigh, reverse=True)[:MAX_SUSPECTS]
 
 
 def _iter_containers(states: States, service: str, trouble: Trouble) -> Iterator[Suspect]:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from overweave.agent.model.health import CERTIFICATE, judge_visits
 from overweave.agent.model.placement import VisitSettings, make_empty_settings
 from overweave.agent.model.visits import YOUNG_SECONDS, ListedVisit, Visit, VisitOrder
-from overweave.agent.visits.requests import read_logs, visit_sites
+from overweave.agent.visits.requests import list_logging, read_logs, visit_sites
 from overweave.core.compose import WantedVisits
 from overweave.core.errors import UsageError
 from overweave.core.findings import Finding
@@ -23,7 +23,15 @@ from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.base.parsing import translate_parse_errors
 
-from .advice import READ_LINES, Trouble, explain_trouble, find_unmade_visits, list_suspects
+from .advice import (
+    READ_LINES,
+    Suspect,
+    Trouble,
+    explain_trouble,
+    find_unmade_visits,
+    list_suspects,
+    pick_suspects,
+)
 from .memory import Visits, list_passing
 from .settings import apply_inventory
 
@@ -221,18 +229,30 @@ class SiteCheck:
     def explain_troubles(self, troubles: Sequence[Trouble]) -> list[Finding]:
         """Return the findings of troubles. The first errors get the last lines of logs."""
         logged = [t for t in troubles if t.ailment.is_error and t.ailment.check != CERTIFICATE][:MAX_LOGGED]
-        suspects = [list_suspects(trouble, self.projects, self.started) for trouble in logged]
-        ids = group_by_key({(s.host, s.container.id) for found in suspects for s in found})
-        read = self.session.each(
-            ids, lambda host: RemoteProject("").call(self.session, host, read_logs, ids[host], READ_LINES)
-        ).values
-        logs = [
-            {s.container.service: read.get(s.host, {}).get(s.container.id, "") for s in found}
-            for found in suspects
-        ]
+        logs = self._read_logs(logged)
         return [
             explain_trouble(trouble, self.projects, logs[logged.index(trouble)] if trouble in logged else {})
             for trouble in troubles
+        ]
+
+    def _read_logs(self, troubles: Sequence[Trouble]) -> list[dict[str, str]]:
+        """Return, for each trouble, the last words of the services that may explain it."""
+        session, remote = self.session, RemoteProject("")
+        possible = [list_suspects(trouble, self.projects) for trouble in troubles]
+        ids = _group_ids(possible)
+        active = session.each(ids, lambda host: remote.call(session, host, list_logging, ids[host])).values
+        logging = {key for keys in active.values() for key in keys}
+        picked = [
+            pick_suspects(trouble.visit, suspects, logging, self.started)
+            for trouble, suspects in zip(troubles, possible, strict=True)
+        ]
+        wanted = _group_ids(picked)
+        read = session.each(
+            wanted, lambda h: remote.call(session, h, read_logs, wanted[h], READ_LINES)
+        ).values
+        return [
+            {s.container.service: read.get(s.host, {}).get(s.container.id, "") for s in suspects}
+            for suspects in picked
         ]
 
     def _find_unmade_visits(self) -> Iterator[Finding]:
@@ -246,6 +266,10 @@ class SiteCheck:
             if not (placement["is_down"] or self._has_stopped_service(name)):
                 rows = self.order.get("settings", {}).get(name, placement["visits"])["listed"]
                 yield from find_unmade_visits(name, [ListedVisit(*row) for row in rows], made)
+
+
+def _group_ids(suspects: Iterable[Sequence[Suspect]]) -> dict[str, list[str]]:
+    return group_by_key({(suspect.host, suspect.container.id) for own in suspects for suspect in own})
 
 
 def _pick_same(visit: Visit, others: Sequence[Visit]) -> list[Visit]:
