@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import signal
+from contextlib import contextmanager
 
 import pytest
 from benchmarks.stock_image import IMAGE, ensure_archive
@@ -103,6 +104,15 @@ class Shop(Project):
     @property
     def hosts(self):
         return "--inventory", str(self.bed.inventory)
+
+
+@contextmanager
+def create_stock_bed(backend, folder):
+    with create_swarm_bed(CURRENT, folder, hosts=2) as bed:
+        bed.write(bed.inventory.name, bed.wanted() | {"backend": backend})
+        for host in bed.hosts:
+            assert host.run(("docker", "load"), stdin=ensure_archive().read_bytes(), timeout=600).ok
+        yield bed
 
 
 def write_on_host(bed, folder, files):
@@ -252,10 +262,7 @@ def check_main_network(bed):
 
 @pytest.mark.parametrize("backend", ["swarm", "routed"])
 def test_stock_nginx_serves_after_its_bridge_is_adopted_and_after_an_interrupted_attempt(backend, tmp_path):
-    with create_swarm_bed(CURRENT, tmp_path, hosts=2) as bed:
-        bed.write(bed.inventory.name, bed.wanted() | {"backend": backend})
-        for host in bed.hosts:
-            assert host.run(("docker", "load"), stdin=ensure_archive().read_bytes(), timeout=600).ok
+    with create_stock_bed(backend, tmp_path) as bed:
         check_adoption(Shop(bed, "shop"))
         check_external_network(bed)
         check_service_on_external_network(bed)
@@ -263,3 +270,25 @@ def test_stock_nginx_serves_after_its_bridge_is_adopted_and_after_an_interrupted
             check_main_network(bed)
         else:
             check_listed_network(bed)
+
+
+@pytest.mark.long
+def test_proxy_whose_server_is_stopped_is_cured_by_up_and_named_by_apply_networks(tmp_path):
+    with create_stock_bed("swarm", tmp_path) as bed:
+        (shop := Shop(bed, "shop")).start_with_compose()
+        bed.do("host1", "docker stop shop-app-1")
+        shop.up().ok()
+        await_page(bed, 7001, "app-1")
+
+        write_on_host(
+            bed, "/root/edge", {"compose.yaml": EDGE, "nginx.conf": NGINX.replace("SERVER", "blog")}
+        )
+        bed.do("host1", f"{BY_HAND}docker rm -f brief frozen sidecar inner; docker stop blog")
+        adopt = ("apply-networks", "--external", "front", "--replace", "--yes")
+        failed = bed.fab(*adopt)
+        assert "first `docker start blog` there" in " ".join(failed.out.split()), failed
+        assert "edge-proxy-1, gate kept ending" in failed.said, failed
+        assert "changes rolled back on host1" in failed.said, failed
+        bed.do("host1", "docker start blog; docker start edge-proxy-1 gate")
+        bed.fab(*adopt).ok()
+        await_page(bed, 7002, "blog")

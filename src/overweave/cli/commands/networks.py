@@ -34,7 +34,7 @@ NOTHING_TO_DO = "nothing to do: all listed networks are as wanted"
         "yes": "don't ask before networks are removed and containers disconnected",
         "dry-run": "print the plan and how the networks differ from the inventory, and change nothing",
         "replace": "recreate networks that differ, and adopt local bridges; briefly disconnects "
-        "containers, and restarts engines that have a cluster store",
+        "containers, and restarts those that may remember addresses, and engines that have a cluster store",
     },
 )
 def apply_networks(

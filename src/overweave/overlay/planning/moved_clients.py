@@ -46,6 +46,10 @@ class Mover:
         return self.host, self.container.name
 
     @property
+    def service(self) -> tuple[str, str]:
+        return self.container.labels.get(PROJECT, ""), self.container.labels.get(SERVICE, "")
+
+    @property
     def runs(self) -> bool:
         return self.container.running or self.container.paused
 
@@ -77,8 +81,12 @@ class Mover:
 
     @property
     def may_serve(self) -> bool:
+        return self.may_listen or bool(get_nested(self.details, "Config", "ExposedPorts"))
+
+    @property
+    def may_listen(self) -> bool:
         use = self._known_use
-        return not use or use.listens or bool(get_nested(self.details, "Config", "ExposedPorts"))
+        return not use or use.listens
 
     def needs_any(self, addresses: Collection[str]) -> bool:
         use = self._known_use
@@ -107,10 +115,17 @@ class Mover:
 
 
 class MovedClients:
-    """``neighbourhoods`` has the steps that detach containers, in groups that could call each other."""
+    """``neighbourhoods`` has the steps that detach containers, in groups that could call each other. After
+    the move, `up` starts the ``following`` pairs of a project and a service."""
 
-    def __init__(self, movers: Sequence[Mover], neighbourhoods: Sequence[Sequence[DetachContainer]]) -> None:
+    def __init__(
+        self,
+        movers: Sequence[Mover],
+        neighbourhoods: Sequence[Sequence[DetachContainer]],
+        following: Collection[tuple[str, str]] = (),
+    ) -> None:
         self._movers = {mover.key: mover for mover in movers if mover.is_users}
+        self._left_to_up = {m.key for m in movers if m.service in following and not m.is_one_off}
         self._affected: set[Key] = set()
         self._missed: set[Key] = set()
         moves = (step for steps in neighbourhoods for step in steps)
@@ -125,12 +140,16 @@ class MovedClients:
         running = [(mover, mover.list_lost_addresses(step)) for mover, step in members if mover.runs]
         servers = {mover.key for mover, lost in running if lost and mover.may_serve}
         clients = [mover for mover, _ in running if mover.may_know_others]
-        self._affected.update(mover.key for mover, lost in running if mover.needs_any(lost))
-        self._affected.update(client.key for client in clients if servers - {client.key})
         for mover, step in members:
             is_job = mover.is_one_off or any(other.find_condition(mover) == COMPLETED for other, _ in members)
-            if clients and not (mover.runs or is_job or step.fixed_addresses):
+            if mover.runs or is_job or (step.fixed_addresses and not step.pinned_for):
+                continue
+            if mover.key in self._left_to_up:
+                servers.add(mover.key)
+            elif clients:
                 self._missed.add(mover.key)
+        self._affected.update(mover.key for mover, lost in running if mover.needs_any(lost))
+        self._affected.update(client.key for client in clients if servers - {client.key})
 
     def _list_sidecars(self, owner: Mover) -> list[Mover]:
         return [mover for mover in self._movers.values() if mover.runs and mover.shares_namespace_of(owner)]
@@ -169,7 +188,14 @@ class MovedClients:
             return len(movers) if is_entrance else ranks[mover.key]
 
         def describe_restart(mover: Mover) -> Restart:
-            return Restart(*mover.key, mover.container.paused, mover.key in awaited, mover.key in self._fixed)
+            return Restart(
+                *mover.key,
+                is_paused=mover.container.paused,
+                is_awaited=mover.key in awaited,
+                has_fixed_address=mover.key in self._fixed,
+                is_worker=not (mover.may_listen or mover.key in needed),
+                is_left_to_up=mover.key in self._left_to_up,
+            )
 
         waves = group_by_key((choose_wave(mover), describe_restart(mover)) for mover in movers)
         return tuple(tuple(waves[number]) for number in sorted(waves))

@@ -63,8 +63,8 @@ def add_reconnections(
     may remember addresses. Raises `Refused`, or `FleetError` with several of them, if a container could not
     be reattached.
 
-    The services of `up` get pins, so that they need no second restart for that. ``pinned`` has those that it
-    is about to adopt, each with its project.
+    The services of `up` get pins, so that they need no second restart for that. ``pinned`` has those of
+    an `up` that is under way, each with its project.
     """
     successors, rejoining = _find_successors(facts, plan), _list_rejoining(plan)
     if not (successors or rejoining):
@@ -85,7 +85,7 @@ def add_reconnections(
     detached = give_pins(facts, successors, detached, pinned)
     moves = [step for steps in detached.values() for step in steps]
     raise_refusals(check_moves(facts, successors, moves))
-    clients = MovedClients(movers, _group_neighbours(facts, [*moves, *rejoining]))
+    clients = MovedClients(movers, _group_neighbours(facts, [*moves, *rejoining]), pinned)
     detached = {place: [*map(clients.describe_fate, steps)] for place, steps in detached.items()}
     waves = clients.list_waves()
     start = StartMovedContainers("", RESTART_REASON, waves)

@@ -23,6 +23,8 @@ HEALTH_SECONDS = 120
 STEADY_SECONDS = 2
 """A proxy that does not find its server ends within that time."""
 SETTLE_SECONDS = 60
+BRIEF_SETTLE_SECONDS = 6
+"""For those that are left to `up`."""
 _START_ON_HOST = 'sh "${0%/*}/take-back" start'
 _START_FAILED_AGAIN = """\
 for try in 1 2 3 4 5; do
@@ -36,9 +38,12 @@ done
 
 
 class Restart(NamedTuple):
-    """A container that restarts. It ``is_awaited`` if later ones need it healthy.
+    """A container that restarts.
 
-    One that ``has_fixed_address`` runs until its turn: while it is stopped, Docker may give that to another.
+    - ``is_awaited``: later ones need it healthy.
+    - ``has_fixed_address``: it runs until its turn, since Docker may give a stopped one's address to another.
+    - ``is_worker``: nobody calls or needs it. It stops first, so that visitors don't wait for its last job.
+    - ``is_left_to_up``: `up` goes on to start it, perhaps with the server or the files that it lacks now.
     """
 
     host: str
@@ -46,14 +51,21 @@ class Restart(NamedTuple):
     is_paused: bool = False
     is_awaited: bool = False
     has_fixed_address: bool = False
+    is_worker: bool = False
+    is_left_to_up: bool = False
 
 
 Waves = Sequence[Sequence[Restart]]
 """Containers in the order of their starts. Those of one wave start together."""
 
 
+def _order_stops(waves: Waves) -> Waves:
+    workers = [restart for wave in waves for restart in wave if restart.is_worker]
+    return [workers, *([restart for restart in wave if not restart.is_worker] for wave in reversed(waves))]
+
+
 def _render_stop(waves: Waves) -> str:
-    names = (shlex.join(r.name for r in wave if not r.has_fixed_address) for wave in reversed(waves))
+    names = (shlex.join(r.name for r in wave if not r.has_fixed_address) for wave in _order_stops(waves))
     return "".join(f"docker stop {words} > /dev/null 2>&1\n" for words in names if words)
 
 
@@ -80,11 +92,11 @@ class StopMovedContainers(HostStep):
     @property
     def restarts(self) -> tuple[str, ...]:
         own = _select_host(self.waves, self.host)
-        return tuple(restart.name for wave in reversed(own) for restart in wave)
+        return tuple(restart.name for wave in _order_stops(own) for restart in wave)
 
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
-        for wave in reversed(_select_host(self.waves, self.host)):
+        for wave in _order_stops(_select_host(self.waves, self.host)):
             names = (restart.name for restart in wave if not restart.has_fixed_address)
             context.each(names, lambda name: call_ignoring_404(engine.stop_container, name))
 
@@ -145,14 +157,16 @@ class StartMovedContainers(MeshStep):
     def _start_failed_again(self, context: StepContext) -> None:
         """Start the containers that end, as those do which need a later one without saying so. Raises
         `OverweaveError` if one keeps ending."""
-        deadline = context.clock.monotonic() + SETTLE_SECONDS
+        began = context.clock.monotonic()
         while True:
             before = context.each(self._all, lambda restart: _read_state(context, restart))
             context.clock.pause(STEADY_SECONDS)
             after = context.each(self._all, lambda restart: _read_state(context, restart))
-            if not (failed := [r for r in self._all if _has_failed(before[r], after[r])]):
+            seconds = context.clock.monotonic() - began
+            due = (r for r in self._all if seconds < BRIEF_SETTLE_SECONDS or not r.is_left_to_up)
+            if not (failed := [r for r in due if _has_failed(before[r], after[r])]):
                 return
-            if context.clock.monotonic() > deadline:
+            if seconds > SETTLE_SECONDS:
                 raise _make_failure(failed)
             # Docker itself retries those with a restart policy.
             self._start(context, [restart for restart in failed if not after[restart]["Running"]])
@@ -184,10 +198,10 @@ def _await_health(context: StepContext, restart: Restart) -> None:
 
 def _make_failure(failed: Sequence[Restart]) -> OverweaveError:
     first = failed[0]
-    names = abbreviate_names(restart.name for restart in failed if restart.host == first.host)
+    names = [restart.name for restart in failed if restart.host == first.host]
     return OverweaveError(
-        f"{names} kept ending after the restart on the new network",
+        f"{abbreviate_names(names)} kept ending after the restart on the new network",
         host=first.host,
         hint=f"`docker logs {shlex.quote(first.name)}` there says why. A proxy needs all its servers to run: "
-        "start those, and run the same command again",
+        f"start those, then `docker start {shlex.join(names)}`, and run the same command again",
     )

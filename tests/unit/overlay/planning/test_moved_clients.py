@@ -146,6 +146,25 @@ def test_stopped_server_stays_stopped_with_a_warning_and_a_finished_job_without(
     assert [name for name, step in steps.items() if "does not run" in step.warning] == ["app"]
 
 
+def test_proxy_restarts_for_a_stopped_server_that_up_goes_on_to_start():
+    movers = make_mover("proxy", PROXY), make_mover("app", None, running=False)
+    steps = [DetachContainer("host1", "", mover.container.name, "shop", {}) for mover in movers]
+    clients = MovedClients(movers, [steps], {("shop", "app"), ("shop", "proxy")})
+    ((restart,),) = clients.list_waves()
+    assert (restart.name, restart.is_left_to_up, clients.describe_fate(steps[1]).warning) == (
+        "proxy",
+        True,
+        "",
+    )
+
+
+def test_worker_stops_while_the_proxy_still_serves():
+    movers = make_mover("app", PROXY), make_mover("proxy", PROXY, "app"), make_mover("worker", CLIENT)
+    steps = [DetachContainer("host1", "", mover.container.name, "shop", {}) for mover in movers]
+    stop = StopMovedContainers("host1", "", MovedClients(movers, [steps]).list_waves())
+    assert stop.restarts == ("worker", "proxy", "app")
+
+
 def test_one_question_names_each_container_once():
     movers = [make_mover("db", SERVER), make_mover("app", PROXY), make_mover("cache", SERVER)]
     steps = decide(*movers)[1].values()
