@@ -123,6 +123,20 @@ def test_up_recreates_a_container_whose_end_docker_has_missed(project_hosts, tmp
     cure(site, "placement.differs", "error", "has no process, although Docker lists it as running")
 
 
+def test_advice_brings_a_removed_container_back_after_a_rollback_and_leaves_a_stopped_one(
+    project_hosts, tmp_path
+):
+    site = Site(project_hosts, tmp_path, Overlay(NETWORK))
+    site.write_release()
+    site.type("up")
+    site.type("rollback")
+    site.b.do("docker rm --force shop-api-1")
+    (finding,) = list_findings(site)
+    site.a.do("docker stop shop-proxy-1")
+    site.type(re.findall("`overweave (rollback.*?)`", finding.fix)[0])
+    assert (site.find(site.b, "api").is_running, site.find(site.a, "proxy").is_running) == (True, False)
+
+
 def fail_to_replace(shop, command, *, can_remove):
     """Run a command during which the database can't be stopped, and return the error's text."""
 

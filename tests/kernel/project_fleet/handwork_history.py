@@ -87,7 +87,8 @@ class HandworkHistory(History):
         words = next(iter(list_remedies(finding.fix)), ["up"])
         if self.run_change(words, cuts=0, care=1) != DONE:
             self.broken.append(f"the first remedies don't mend {service}: {self.error}")
-        elif remaining := self._list_findings(service):
+        # Another replica may have started without a pin, when an earlier run was cut off.
+        if remaining := [f for f in self._list_findings(service) if f == finding or not self.explains(f)]:
             self.broken.append(f"the advice of `check` has not helped: {remaining[0].seen}")
         for host in self.hosts:
             for container in (c for c in host.engine.containers if c.service == service):

@@ -164,6 +164,8 @@ def for_rollback(survey: Survey, services: Sequence[str], number: int, instructi
     leaves_running = target.number != history["current"] or compare_versions(
         history["running"], target.versions
     )
+    # That is what `check` advises for a missing container, while the user's files are not what runs.
+    target = target._replace(replaces_missing=not leaves_running)
     cause = Cause(ROLLBACK, release=number if services else target.number, services=services)
     return Change(
         cause if leaves_running else Cause(ROLLBACK),

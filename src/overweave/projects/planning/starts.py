@@ -190,6 +190,8 @@ class StartPlanner:
             return ADOPTED
         # A return leaves a service alone that the operator has stopped.
         must_run = not self.intent.target or name in find_history(self.states)["unfinished"]
+        if self.intent.target and self.intent.target.replaces_missing:
+            must_run |= len(containers) < service.replicas
         is_short = name not in self._jobs and sum(c.is_ready for c in containers) < service.replicas
         # A tag may only go back to the image that the containers have.
         is_back = {c.image_content for c in containers} == {self.images.expected.get((host, image))}

@@ -29,11 +29,13 @@ class Author(NamedTuple):
 
 class Target(NamedTuple):
     """The versions to return to. Afterwards, the release with that ``number`` is the current one, and the
-    services in ``removed`` are gone."""
+    services in ``removed`` are gone. With ``replaces_missing``, containers that were removed by hand come
+    back."""
 
     number: int
     versions: Mapping[str, Version]
     removed: Collection[str] = ()
+    replaces_missing: bool = False
 
 
 def find_history(states: States) -> History:
