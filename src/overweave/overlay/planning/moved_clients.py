@@ -195,6 +195,9 @@ class MovedClients:
                 has_fixed_address=mover.key in self._fixed,
                 is_worker=not (mover.may_listen or mover.key in needed),
                 is_left_to_up=mover.key in self._left_to_up,
+                owner=next(
+                    (other.container.name for other in movers if mover.shares_namespace_of(other)), ""
+                ),
             )
 
         waves = group_by_key((choose_wave(mover), describe_restart(mover)) for mover in movers)

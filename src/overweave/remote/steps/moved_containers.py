@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import field
 from typing import NamedTuple
 
 from overweave.core.command import change
-from overweave.core.errors import DeadlineExceeded, OverweaveError
+from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity, Json, call_ignoring_404
 from overweave.remote.undo import UndoRecord, format_recorded_container
@@ -44,6 +44,7 @@ class Restart(NamedTuple):
     - ``has_fixed_address``: it runs until its turn, since Docker may give a stopped one's address to another.
     - ``is_worker``: nobody calls or needs it. It stops first, so that visitors don't wait for its last job.
     - ``is_left_to_up``: `up` goes on to start it, perhaps with the server or the files that it lacks now.
+    - ``owner``: the container whose namespace it shares. It can start only while that runs.
     """
 
     host: str
@@ -53,10 +54,13 @@ class Restart(NamedTuple):
     has_fixed_address: bool = False
     is_worker: bool = False
     is_left_to_up: bool = False
+    owner: str = ""
 
 
 Waves = Sequence[Sequence[Restart]]
 """Containers in the order of their starts. Those of one wave start together."""
+States = Mapping[tuple[str, str], Json]
+"""What the engines say of containers, by host and name."""
 
 
 def _order_stops(waves: Waves) -> Waves:
@@ -72,7 +76,7 @@ def _render_stop(waves: Waves) -> str:
 def _render_start(wave: Sequence[Restart]) -> str:
     fixed = shlex.join(restart.name for restart in wave if restart.has_fixed_address)
     first = f"docker restart {fixed} > /dev/null 2>&1\n" if fixed else ""
-    return f"{first}{_START_ON_HOST} {shlex.join(restart.name for restart in wave)}\n"
+    return f"{first}{_START_ON_HOST} {shlex.join(r.name for r in wave if not r.owner)}\n"
 
 
 def _select_host(waves: Waves, host: str) -> Waves:
@@ -107,13 +111,15 @@ class StopMovedContainers(HostStep):
         """
         waves = _select_host(self.waves, self.host)
         restarts = [restart for wave in waves for restart in wave]
-        names = shlex.join(restart.name for restart in restarts)
+        names = shlex.join(restart.name for restart in restarts if not restart.owner)
+        sidecars = shlex.join(restart.name for restart in restarts if restart.owner)
         paused = [format_recorded_container(r.name, paused=True) for r in restarts if r.is_paused]
         return UndoRecord(
             "engine",
             _render_stop(waves)
             + "".join(map(_render_start, waves))
             + _START_FAILED_AGAIN.format(seconds=STEADY_SECONDS, names=names)
+            + (f"{_START_ON_HOST} {sidecars}\n" if sidecars else "")
             + f"{_START_ON_HOST} {shlex.join(paused)}\n",
         )
 
@@ -152,24 +158,38 @@ class StartMovedContainers(MeshStep):
                 context.do(restart.host, pause)
 
     def _start(self, context: StepContext, restarts: Sequence[Restart]) -> None:
-        context.each(restarts, lambda r: StartContainers(r.host, self.why, (r.name,)).run(context))
+        def start_container(restart: Restart) -> None:
+            if not restart.owner:
+                StartContainers(restart.host, self.why, (restart.name,)).run(context)
+                return
+            # Its owner may have ended. Then both get another try.
+            with contextlib.suppress(EngineError):
+                context.engine(restart.host).restart_container(restart.name)
+
+        context.each(restarts, start_container)
+
+    def _read_states(self, context: StepContext) -> States:
+        states = context.each(self._all, lambda restart: _read_state(context, restart))
+        return {(restart.host, restart.name): state for restart, state in states.items()}
 
     def _start_failed_again(self, context: StepContext) -> None:
         """Start the containers that end, as those do which need a later one without saying so. Raises
         `OverweaveError` if one keeps ending."""
         began = context.clock.monotonic()
         while True:
-            before = context.each(self._all, lambda restart: _read_state(context, restart))
+            before = self._read_states(context)
             context.clock.pause(STEADY_SECONDS)
-            after = context.each(self._all, lambda restart: _read_state(context, restart))
+            after = self._read_states(context)
             seconds = context.clock.monotonic() - began
             due = (r for r in self._all if seconds < BRIEF_SETTLE_SECONDS or not r.is_left_to_up)
-            if not (failed := [r for r in due if _has_failed(before[r], after[r])]):
+            if not (failed := [r for r in due if _has_failed(r, before, after)]):
                 return
             if seconds > SETTLE_SECONDS:
                 raise _make_failure(failed)
             # Docker itself retries those with a restart policy.
-            self._start(context, [restart for restart in failed if not after[restart]["Running"]])
+            self._start(context, [r for r in failed if not (r.owner or after[r.host, r.name]["Running"])])
+            now = self._read_states(context)
+            self._start(context, [restart for restart in self._all if _needs_namespace(restart, now)])
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         return (UndoRecord("engine", f"{_render_stop(_select_host(self.waves, host))}true\n"),)
@@ -180,10 +200,21 @@ def _read_state(context: StepContext, restart: Restart) -> Json:
     return (call_ignoring_404(context.engine(restart.host).container, restart.name) or {}).get("State") or {}
 
 
-def _has_failed(before: Json, after: Json) -> bool:
-    if not after.get("Running"):
-        return bool(after.get("ExitCode"))
-    return bool(after.get("Restarting")) or before.get("StartedAt") != after.get("StartedAt")
+def _needs_namespace(restart: Restart, states: States) -> bool:
+    """Return whether a container has yet to start in the present namespace of its owner."""
+    own, owner = states[restart.host, restart.name], states.get((restart.host, restart.owner))
+    if not (own and owner):
+        return False
+    return bool(own["StartedAt"] < owner["StartedAt"] or (own["ExitCode"] and not own["Running"]))
+
+
+def _has_failed(restart: Restart, before: States, after: States) -> bool:
+    former, state = before[restart.host, restart.name], after[restart.host, restart.name]
+    if _needs_namespace(restart, after):
+        return True
+    if not state.get("Running"):
+        return bool(state.get("ExitCode"))
+    return bool(state.get("Restarting")) or former.get("StartedAt") != state.get("StartedAt")
 
 
 def _await_health(context: StepContext, restart: Restart) -> None:
