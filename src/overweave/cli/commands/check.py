@@ -45,9 +45,9 @@ def check(c: FleetContext, options: Options = CHECK_OPTIONS, compose: list[str] 
 
     Probes from the network namespace of every running container on every overlay: its peers, also with
     full-size packets, their names, its egress, and its published ports. With a policy, what it allows must
-    arrive, and what it forbids must not. Applications notice nothing. Adds the findings of `overweave doctor`
-    and the proof of each network, and judges the services, data and disks of the projects. Exit code 0
-    if everything was measured and passed.
+    arrive, and what it forbids must not. Applications notice no probe. Adds the findings of
+    `overweave doctor` and the proof of each network, judges the services, data and disks of the projects, and
+    visits their sites. Exit code 0 if everything was measured and passed.
 
     Example: overweave check -H host1,host2
     """
