@@ -124,6 +124,8 @@ def test_up_mends_a_lost_name_a_deleted_folder_and_a_network_that_was_made_anew(
         cure(shop, "error", "has a folder at /www that was deleted")
         assert list_findings(shop) == []
 
+        # A running container loses the network, and a stopped one keeps its former ID.
+        shop.on(2, "docker compose stop web")
         for number in (3, 2, 1):
             shop.on(number, "docker swarm leave --force")
         ask(shop, "deploy-overlay", "--yes").ok()
