@@ -394,6 +394,7 @@ def test_container_is_what_its_definition_says_and_a_connection_drops_its_mac_ad
 
     docker.do(f"{UP} --no-start")
     assert docker.list_entries()["web-1"]["NetworkSettings"]["Networks"]["pact"]["MacAddress"] == mac
+    assert docker.inspect("web-1")["HostnamePath"] == ""
     docker.do(f"{UP} --detach")
     assert (compare(), bool(docker.inspect("web-1")["NetworkSettings"]["Ports"]["80/tcp"])) == ([], True)
     docker.do("docker stop pact-web-1")

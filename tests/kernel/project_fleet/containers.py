@@ -202,7 +202,7 @@ class Container:
             "Image": self.image_id,
             "State": state | ({"Health": {"Status": self.health, "Log": []}} if self.health else {}),
             "RestartCount": len(self.restart_codes),
-            "HostnamePath": f"{STATE_FOLDER}/{self.id}/hostname",
+            "HostnamePath": "" if self.state == "created" else f"{STATE_FOLDER}/{self.id}/hostname",
             "HostConfig": {
                 "NetworkMode": self.networks[0],
                 "PortBindings": bindings,
