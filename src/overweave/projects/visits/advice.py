@@ -114,7 +114,8 @@ def _drop_repeated_visits(log: str) -> list[str]:
 def _iter_next_steps(trouble: Trouble, projects: Mapping[str, States]) -> Iterator[str]:
     visit, ailment = trouble.visit, trouble.ailment
     if ailment.check == CERTIFICATE:
-        yield f"renew it, and have {visit.container} load it"
+        remedy = f"get one for {visit.name}" if visit.answer.lacks_name else "renew it"
+        yield f"{remedy}, and have {visit.container} load it"
         return
     if ailment.is_error:
         # Another project has the site in its record if its change has broken it.

@@ -215,8 +215,8 @@ HANDWORK = (
     ),
     Event(
         "nginx recreated by hand on another port",
-        [on(1, "sed -i s/8080:80/8081:80/ compose.yaml.original"), recreate(1, "nginx")],
-        by_hand=[on(1, "sed -i s/8081:80/8080:80/ compose.yaml.original")],
+        [on(1, "sed -i s/8080:80/8081:80/ compose.yaml"), recreate(1, "nginx")],
+        by_hand=[on(1, "sed -i s/8081:80/8080:80/ compose.yaml")],
         undo=[enter("up")],
     ),
     Event(
