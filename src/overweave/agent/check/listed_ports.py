@@ -37,8 +37,8 @@ class ListedPortWatch:
             self._note_open_port(key)
         elif key in self._open:
             if url := _find_listed_url(result.port):
-                problem = f"the port of {url} has closed to this host: {result.problem}"
-                return result._replace(check=LISTED_PORT, problem=problem)
+                problem = f"the port of {url} has closed; if that is meant, accept {LISTED_PORT}"
+                return result._replace(check=LISTED_PORT, problem=f"{problem}: {result.problem}")
             self._open.remove(key)
         return result
 
