@@ -5,11 +5,14 @@ import subprocess
 import sys
 
 import pytest
+from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.adoption_history import BEGINNINGS, AdoptionHistory
 from tests.kernel.project_fleet.disk_history import LAYOUTS, DiskHistory
 from tests.kernel.project_fleet.handwork_history import HandworkHistory
-from tests.kernel.project_fleet.history import run_history
+from tests.kernel.project_fleet.history import History, run_history
 from tests.lab.test_released import extract_release
+
+from overweave.core.errors import Interrupted
 
 pytestmark = pytest.mark.kernel
 SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "6"))
@@ -53,3 +56,20 @@ def test_histories_find_the_second_writer_the_bad_release_and_the_dead_end_of_31
     found = subprocess.check_output(command, env=environment, text=True)
     faults = ("started db twice", "which was rolled back", "can't be typed: rollback lacks an option")
     assert [fault for fault in faults if fault not in found] == []
+
+
+def test_rollback_of_one_service_starts_no_database_that_was_renamed(project_hosts, tmp_path):
+    history = History(project_hosts, tmp_path, 0)
+    history.checkout.mount = "/mnt/pg:/data"
+    for version in (1, 2):
+        history.checkout.version = version
+        history.checkout.write()
+        history.run_change(["up"], cuts=0)
+    history.checkout.service = "pg"
+    history.checkout.write()
+    steps = tool.plan_words(project_hosts, history.folder, "--use-data pg").plan.steps
+    with pytest.raises(Interrupted):
+        tool.run_steps(project_hosts, steps, (len(steps) - 1, 0))
+    history.is_settled = False
+    history.run_change(["rollback", "api"], cuts=0)
+    assert ([c.service for _, c in history.list_running("db")], history.broken) == (["pg"], [])

@@ -143,7 +143,10 @@ def for_rollback(survey: Survey, services: Sequence[str], number: int, instructi
         catching_up = for_catching_up(survey._replace(projects={name: states}), instructions)
         return replace(catching_up, result=f"{name} is back at release {number}")
     target = choose_target(name, history, services, number)
-    left = {*history["unfinished"]} - {*services} if services else set()
+    # An unfinished run may have removed a service, and given its data to one that is left as it is.
+    removed = history["running"].keys() - find_placement(states)["services"].keys()
+    halfway = {*history["unfinished"], *removed} if history["unfinished"] else set()
+    left = halfway - {*services} if services else set()
     changed = {*compare_versions(history["running"], target.versions), *history["unfinished"]} - left
     stateful = list_stateful(states)
     notes = [
