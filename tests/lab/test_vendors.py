@@ -157,7 +157,7 @@ def check_image_of_a_vendor(bed):
     type_on_hosts(zulu, "run", option, "app", "true").ok()
     assert zulu.on(1, "docker images -q vendor/app:1") == vendors
     type_on_hosts(zulu, "down", "--volumes", "--networks", "--yes").ok()
-    assert zulu.on(1, "docker network ls | grep zulu; find /srv -name 'zulu*'") == ""
+    assert zulu.on(1, "docker network ls -qf name=zulu; find /srv -name 'zulu*'") == ""
     type_on_hosts(zulu, "up", option).ok()
     assert zulu.on(1, "docker images -q vendor/app:1") == vendors
     assert [row["state"] for row in json.loads(zulu.fab("ps", "--json").ok().out)["containers"]] == [
