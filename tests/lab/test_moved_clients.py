@@ -283,7 +283,9 @@ def test_proxy_whose_server_is_stopped_is_cured_by_up_and_named_by_apply_network
         write_on_host(
             bed, "/root/edge", {"compose.yaml": EDGE, "nginx.conf": NGINX.replace("SERVER", "blog")}
         )
-        bed.do("host1", f"{BY_HAND}docker rm -f brief frozen sidecar inner; docker stop blog")
+        bed.do("host1", BY_HAND)
+        await_blog_behind_all_proxies(bed)
+        bed.do("host1", "docker rm -f brief frozen sidecar inner; docker stop blog")
         adopt = ("apply-networks", "--external", "front", "--replace", "--yes")
         failed = bed.fab(*adopt)
         assert "first `docker start blog` there" in " ".join(failed.out.split()), failed
