@@ -55,6 +55,8 @@ CLAIMS = {
     "[undoes a release]": STOCK_NGINX,
     "returns to the one before": STOCK_NGINX,
     "[A stock nginx keeps working]": STOCK_NGINX,
+    "or the run fails": STOCK_NGINX,
+    "[takes it over]": TAKE_OVER,
     "destroys nothing that it did not write": TAKE_OVER,
     "starts no service without": EMERGENCIES,
     "shows where the data is": EMERGENCIES,
@@ -109,7 +111,6 @@ PROMISES = {
         TAKE_OVER,
     ),
     "a rollback, a drain and a fail-over leave one database, with its rows": (EMERGENCIES,),
-    "a change that breaks a site fails": (STOCK_NGINX,),
     "a removed network stays removed": (
         RETURNING_HOST,
         "swarm_return removed_host_returns_as_printed_and_revives_no_network[leader]",
