@@ -5,16 +5,21 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 
 import pytest
 from benchmarks import stock_image
 from tests.lab.marks import CURRENT
-from tests.lab.projects import Project
+from tests.lab.projects import PLUGIN, Project
 from tests.lab.swarms import create_swarm_bed
+from tests.lab.test_first_use import OFFER_COMPOSE
+from tests.lab.test_images import REGISTRY_IMAGE, start_registry
+from tests.lab.test_profiles import create_profile_bed
 from tests.lab.variety import name_by_address
 
+from overweave.lab.image import find_cached_image
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
@@ -184,3 +189,19 @@ def test_run_sets_a_project_up_and_migrates_it_before_a_release(bed):
 
 def test_vendors_image_stays_and_run_leaves_a_project_of_plain_compose_alone(bed):
     check_image_of_a_vendor(bed)
+
+
+def test_first_run_installs_docker_on_bare_hosts(tmp_path):
+    with create_profile_bed("ubuntu+fresh", tmp_path) as bed:
+        name_by_address(bed)
+        image = find_cached_image(CURRENT)
+        for host in bed.hosts:
+            shutil.copy(image.rootfs / PLUGIN.lstrip("/"), f"/proc/{host.pid}/root/root")
+            bed.do(host.name, OFFER_COMPOSE)
+            architecture = bed.do(host.name, "dpkg --print-architecture").strip()
+            start_registry(bed, host.name, architecture, *image.archives.values())
+        chat = Project(bed, "chat")
+        chat.folder.mkdir()
+        (chat.folder / "compose.yaml").write_text(f"services: {{web: {{image: '{REGISTRY_IMAGE}'}}}}")
+        ran = run_script(chat, "echo SECRET=s3", "--install-docker", "--open-firewall", "--yes").ok()
+        assert ran.out == "SECRET=s3\n"
