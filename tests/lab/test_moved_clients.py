@@ -289,8 +289,9 @@ def test_proxy_whose_server_is_stopped_is_cured_by_up_and_named_by_apply_network
         adopt = ("apply-networks", "--external", "front", "--replace", "--yes")
         failed = bed.fab(*adopt)
         assert "first `docker start blog` there" in " ".join(failed.out.split()), failed
-        assert "edge-proxy-1, gate kept ending" in failed.said, failed
+        # edge-proxy-1 runs on: the only other server, gate, keeps its address.
+        assert "host1: gate kept ending" in failed.said, failed
         assert "changes rolled back on host1" in failed.said, failed
-        bed.do("host1", "docker start blog; docker start edge-proxy-1 gate")
+        bed.do("host1", "docker start blog; docker start gate")
         bed.fab(*adopt).ok()
         await_page(bed, 7002, "blog")
