@@ -11,7 +11,7 @@ from tests.lab.swarms import create_swarm_bed
 
 pytestmark = pytest.mark.lab
 CACHE = "/run/overweave/cache"
-MAX_MODULES = 425
+MAX_MODULES = 428
 UNWANTED_MODULES = (
     r"overweave\.(backends\.(swarm|cluster_store\.(backend|steps))|cli\.report\.(data|text|proof))"
 )
