@@ -283,7 +283,8 @@ def test_proxy_whose_server_is_stopped_is_cured_by_up_and_named_by_apply_network
         write_on_host(
             bed, "/root/edge", {"compose.yaml": EDGE, "nginx.conf": NGINX.replace("SERVER", "blog")}
         )
-        bed.do("host1", BY_HAND)
+        # Docker would give a low address of the stopped gate to the blog.
+        bed.do("host1", BY_HAND.replace("172.30.0.3", "172.30.0.200"))
         await_blog_behind_all_proxies(bed)
         bed.do("host1", "docker rm -f brief frozen sidecar inner; docker stop blog")
         adopt = ("apply-networks", "--external", "front", "--replace", "--yes")
