@@ -60,7 +60,8 @@ def run_event(shop: Shop, event: Event) -> Outcome:
         _type_fixes(shop, outcome)
     except AssertionError as error:
         outcome.problems.append(f"a step has failed: {str(error)[-1500:]}")
-    if outcome.fix != "works" or not outcome.broken:
+    # A rollback leaves the bad version in the files, for the next `up`.
+    if outcome.fix != "works" or not outcome.broken or event.release:
         _recover(shop, outcome)
     outcome.seconds = time.monotonic() - started
     print(" | ".join(format_row(outcome)), *outcome.problems, sep="\n  PROBLEM: ", flush=True)
