@@ -147,6 +147,8 @@ def _write_project(workload: Workload, folder: Path) -> None:
             "volumes": ["./web.conf:/web.conf:ro", "./www:/www:ro"],
             "depends_on": ["api"],
             "environment": ["VERSION"],
+            # It gets a visit. Docker chooses the host's port, so the script's project can run beside it.
+            "ports": ["80"],
         },
     }
     (folder / "www").mkdir()
