@@ -363,3 +363,18 @@ volumes: {data: }
             report = json.loads(project.up("--json", seconds=900).ok().out)
         assert report["placements"][0]["adoption"] is None
         assert report["outcomes"] == {project.name: {"unchanged": ["db", "web"]}}
+
+
+def test_running_project_keeps_its_names_when_the_new_swarm_is_rolled_back(tmp_path):
+    with create_swarm_bed(CURRENT, tmp_path, hosts=2) as bed:
+        compose = SERVER + "services: {app: {<<: *server, command: sleep 1d}, db: {extends: app}}"
+        write_on_host(bed, "/opt/shop", {"compose.yaml": compose.replace("IMAGE", bed.image)})
+        shop = Project(bed, "shop")
+        shop.on(1, "cd /opt/shop; docker compose up -d")
+        # The deployment fails in its last step.
+        shop.on(2, f"docker create --name overweave-anchor-overweave-host2 {bed.image} true")
+        with shop.expect_restarts():
+            assert "changes rolled back on host1" in bed.deploy().said
+        assert shop.on(1, "docker info -f '{{.Swarm.LocalNodeState}}'") == "inactive\n"
+        for name in ("db", "shop-db-1"):
+            shop.on(1, f"docker exec shop-app-1 ping -c1 {name}")

@@ -63,6 +63,14 @@ create() { # --driver DRIVER WORDS… NAME: a network that was replaced, unless 
     sleep 1
   done
 }
+restore_names() { # An engine that leaves a swarm forgets the names on all networks (moby#45144). A rename enters them anew
+  docker network ls -q --filter type=custom | xargs -r -I{} docker ps -q --filter network={} | sort -u |
+    while read -r id; do
+      name=$(docker inspect --format '{{.Name}}' "$id") && docker rename "$id" "${id}_${name#/}" || continue
+      docker rename "$id" "${name#/}"
+    done
+  true
+}
 leave() { # NOTE [wait]: the swarm that this host came into. "wait": it goes on, and makes a worker of this one first
   its=$(docker info --format '{{.Swarm.LocalNodeState}} {{.DockerRootDir}}' 2> /dev/null) || return
   [ "${its%% *}" != inactive ] || return 0
@@ -92,12 +100,13 @@ leave() { # NOTE [wait]: the swarm that this host came into. "wait": it goes on,
   until said=$(docker swarm leave --force 2>&1); do
     tries=$((tries - 1))
     case $said in
-    *"not part of a swarm"*) return 0 ;;
+    *"not part of a swarm"*) break ;;
     *"deadline exceeded"*) [ "$tries" = 0 ] || continue ;;
     esac
     echo "$said"
     return 1
   done
+  restore_names 2> /dev/null
 }
 forget() { # ADDRESS NOTE: the node that came from there into the swarm of this manager, once it has left
   about='{{.Status.Addr}} {{with .ManagerStatus}}{{.Addr}}{{end}} {{.CreatedAt.Unix}} {{.Spec.Role}} {{.ID}}'
