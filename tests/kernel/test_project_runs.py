@@ -264,3 +264,11 @@ def test_plan_warns_before_it_builds_under_a_vendors_name(shop, has_image, setti
     assert project.images.overbuilt == ["vendor/app:1"] * bool(has_image and words)
     if not others:
         assert not shop.plan("--no-build").projects[0].images.builds
+
+
+def test_plan_has_one_warning_for_several_builds_under_names(shop):
+    services = {name: {"image": f"vendor/{name}:1", "build": "."} for name in ("app", "api")}
+    write_files(shop, {"Dockerfile": "FROM base"}, **services)
+    assert [note for note in shop.plan().projects[0].notes if "built" in note] == [
+        "2 images are built that plain Compose would pull first: for that, say `--no-build`"
+    ]

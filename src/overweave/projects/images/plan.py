@@ -23,6 +23,7 @@ from overweave.remote.steps import Stage, Step
 
 from .builders import choose_builders
 from .kept import ImagesMissing, Published, find_in_registry, find_on_hosts
+from .named_builds import NamedBuild, describe_named_builds
 from .needs import Need, list_needs
 from .running import Source, find_kept_tag, find_source, find_tagged_image
 from .steps import BuildImages, CopyImage, PullKeptImage, PullServiceImage, UploadServiceImage
@@ -102,6 +103,7 @@ class ImagePlanner:
         self._renewed: dict[Key, int] = {}
         """The round in which an image is pulled or built."""
         self._refusals: list[Refused] = []
+        self._named_builds: list[NamedBuild] = []
         needs = list(list_needs(self.bundle, self.states, self.places))
         built = [need for need in needs if need.image in self.bundle.builds]
         self._builders = choose_builders(
@@ -112,6 +114,7 @@ class ImagePlanner:
         for key in sorted(by_image, key=lambda key: order.index(key[0]) if key[0] in order else -1):
             self._plan_image(key, by_image[key])
         raise_refusals(self._refusals)
+        self._plan.notes += describe_named_builds(self.bundle, self._named_builds)
         for _, current in sorted(self._rounds.items()):
             builds = (
                 self._make_build_step(host, list(found.values())) for host, found in current.builds.items()
@@ -361,21 +364,14 @@ class ImagePlanner:
                 )
 
     def _note_vendor_name(self, key: Key, build: Build, hosts: Sequence[str]) -> None:
-        """Warn before the first build under a name that plain `docker compose up` would take from the host or
-        from a registry."""
+        """Note the first build under a name that plain `docker compose up` would take from the host or from a
+        registry."""
         image = key[0]
         if build.policy.name or self._list_built(key) or build.service not in self.bundle.services:
             return
         having = [host for host in dict.fromkeys(hosts) if self.states[host].get_image(image).id]
         self._plan.overbuilt += [image] if having else []
-        replacing = f", in place of the image that {', '.join(having)} has under that name" if having else ""
-        # That option would leave a service without any image if only a build can give it one.
-        can_pull_all = all(other.policy.may_pull for other in self.bundle.builds.values())
-        option = "say `--no-build`, or for good " if can_pull_all else ""
-        self._plan.notes.append(
-            f"{build.service} is built as {image}{replacing}. To run {'that' if having else 'the published'} "
-            f"image, as plain `docker compose up` does, {option}give the service `pull_policy: missing`"
-        )
+        self._named_builds.append(NamedBuild(build.service, image, having))
 
     def _plan_bases(self, build: Build, builder: str, hosts: Sequence[str]) -> None:
         """Give the builder the bases that it lacks, and on which one of the image's ``hosts`` would build. No
