@@ -65,8 +65,9 @@ def test_first_start_behind_traefik_takes_one_up_for_each_project(bed):
     assert "there is no service 'proxy' in shop, but in edge" in shop.type("logs", *shop.hosts, "proxy").said
 
     # The fix for another project must not deploy this one's files.
-    edge.up("--fleet-socket", "none").ok()
-    fix = find_command(shop.type("up", *shop.hosts).ok(), "up -p edge")
+    blinded = edge.up("--fleet-socket", "none", "--timeout", "15")
+    assert (blinded.status, "shop no longer serves visitors" in blinded.out) == (1, True), blinded
+    fix = find_command(shop.type("up", *shop.hosts), "up -p edge")
     type_command(bed, fix.replace("FILE", "edge") + " -y").ok()
     await_status(bed, "shop", 200)
 
