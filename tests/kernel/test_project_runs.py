@@ -204,7 +204,7 @@ def test_pull_for_a_run_leaves_the_tag_of_the_release(shop):
     assert shop.find(shop.a, "web").image_id == container.image_id
 
 
-def test_run_that_fails_after_its_pull_gives_the_tag_back(shop, monkeypatch):
+def test_run_that_fails_after_its_pull_gives_the_tag_back(shop):
     write_files(shop, db=DB, web=WEB)
     shop.a.engine.pull_image("former")
     shop.a.engine.images["web"] = former = shop.a.engine.images.pop("former")
@@ -215,7 +215,7 @@ def test_run_that_fails_after_its_pull_gives_the_tag_back(shop, monkeypatch):
             shop.a.engine.pull_image("web")
             raise DockerError("no space left on device")
 
-    monkeypatch.setattr(shop.a.engine, "on_command", fail_after_pulling)
+    shop.a.engine.on_command = fail_after_pulling
     with pytest.raises(OverweaveError, match="no space left"):
         run(shop, "web", pull=True)
     assert shop.a.engine.images["web"] == former
