@@ -58,7 +58,7 @@ from overweave.backends.swarm.steps.swarm_secrets import Renewal, UnlockSwarm
 from overweave.core.command import CommandResult, Secret
 from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
 from overweave.inventory import load
-from overweave.overlay.backend import with_backend
+from overweave.overlay.interface.lookup import with_backend
 from overweave.overlay.underlay.addresses import ENGINE_PORT
 from overweave.overlay.underlay.tunnel_interface import resolve_tunnel
 from overweave.overlay.units.monitor import resolve_monitor

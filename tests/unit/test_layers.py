@@ -31,7 +31,7 @@ OVERLAY_ORDER = """
     session layers converge address_use interface fleet_networks network_gaps underlay engines
     planning base_backend driver probing units required_ports tunnel firewall guard preflight status gather
     gather_details traffic_stops deployment_plan doctor proof changes open_firewalls validate deploy
-    backend_removal backend rotate_keys bench check watch
+    backend_removal rotate_keys bench check watch
 """
 PROJECT_PROGRAM_ORDER = """
     base containers files images data addresses comparison readiness health visits releases inspection
@@ -116,7 +116,9 @@ def find_layer_index(path):
 
 def test_each_top_level_folder_is_assigned_an_import_layer():
     entries = {path.name for path in SOURCE.iterdir()} - {"__pycache__"}
-    assert entries == {"__init__.py", "py.typed"} | {name for folders in LAYERS for name in folders}
+    assert entries == {"__init__.py", "__main__.py", "py.typed"} | {
+        name for folders in LAYERS for name in folders
+    }
 
 
 def test_modules_import_only_from_lower_layers():
@@ -178,12 +180,6 @@ def test_backend_interface_imports_no_implementation():
         if what.startswith("overlay/") and not what.startswith(allowed)
     ]
     assert implementations == []
-
-
-def test_no_module_imports_the_deprecated_overlay_backend_module():
-    assert [
-        m for m in MODULES for _, what in iter_imports(m) if f"{what}/".startswith("overlay/backend/")
-    ] == []
 
 
 def test_third_party_imports_are_confined_to_allowed_modules():
@@ -251,13 +247,11 @@ DATA_PATH_READS = {
     ("overlay/driver/data_path", "fleet.routed"),
     # These facts hold the value.
     ("remote/facts/docker/engine", "self.routed"),
-    # Backends of other packages may still set this flag.
-    ("overlay/backend", "self.overlay_driver"),
     # Only the word is the same: whether the kernel follows the tunnel's routes.
     ("overlay/doctor/tunnel", "tunnel.routed"),
     ("overlay/tunnel/move", "t.routed"),
 }
-"""Every read of `.routed` and `.overlay_driver` in shared code. Other code asks a `DataPath`."""
+"""Every read of `.routed` in shared code. Other code asks a `DataPath`."""
 
 
 def test_backend_neutral_modules_do_not_special_case_the_routed_backend():
@@ -266,7 +260,7 @@ def test_backend_neutral_modules_do_not_special_case_the_routed_backend():
         for module in MODULES
         if not module.startswith(("agent/", "backends/routed/", "backends/choice"))
         for node in parse_imports_and_attributes(module)
-        if isinstance(node, ast.Attribute) and node.attr in ("routed", "overlay_driver")
+        if isinstance(node, ast.Attribute) and node.attr == "routed"
     }
     assert reads == DATA_PATH_READS
 
@@ -285,11 +279,10 @@ def test_backend_neutral_modules_do_not_infer_backend_from_swarm_managers_or_its
 
 SHARED_PACKAGES = ("core/", "remote/", "overlay/", "networks/", "hosts/")
 STORE_NAME_USERS = {
-    # The values of the inventory's keys, and former names.
+    # The values of the inventory's keys.
     "core/model",
     "core/registry",
     "core/store_versions",
-    "core/former_names",
     "remote/steps/context",
     # Which stores an engine was built with, and what it logs about them.
     "remote/facts/docker/engine",

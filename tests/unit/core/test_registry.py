@@ -9,7 +9,7 @@ from overweave.cli.execution.fleet import load_fleet
 from overweave.core import registry
 from overweave.core.errors import InventoryError, UsageError
 from overweave.inventory.load import parse_fleet
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 
 
 @pytest.fixture

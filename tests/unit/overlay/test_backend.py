@@ -17,7 +17,7 @@ from overweave.backends.choice import (
 )
 from overweave.core.protocols import Activity
 from overweave.inventory.load import parse_fleet
-from overweave.overlay.backend import with_backend
+from overweave.overlay.interface.lookup import with_backend
 
 
 def make_site(count=3, /, changes=None, **inventory):

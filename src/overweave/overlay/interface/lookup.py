@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 BACKEND_CHOOSER_PATH = "overweave.backends.choice:resolve_auto_backend"
 """The function that chooses a backend for ``auto``. It is imported by name, because the backends depend on
 this package."""
-ADAPTER_PATH = "overweave.overlay.backend:adapt_released_backend"
 
 
 def backend_of(fleet: Fleet) -> Backend:
@@ -35,8 +34,6 @@ def backend_of(fleet: Fleet) -> Backend:
 @cache
 def _load_backend(name: str) -> Backend:
     backend: Backend = resolve_name(registry.find_backend_path(name))
-    if not hasattr(backend, "traits"):
-        resolve_name(ADAPTER_PATH)(backend)
     return backend
 
 

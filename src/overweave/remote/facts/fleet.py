@@ -9,7 +9,6 @@ from functools import cached_property
 from overweave.agent.model.addresses import Book, merge_books
 from overweave.agent.model.placement import Placement, make_empty_record
 from overweave.core.findings import Finding
-from overweave.core.former_fields import keep_former_fields
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.remote.facts.between.path_mtu import Bottleneck
@@ -41,7 +40,6 @@ class TunnelSurvey:
     unresolved: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
-@keep_former_fields
 @frozen
 class FleetFacts(FactsWithParts):
     """The observed state of all hosts and their cluster, together with the desired configuration

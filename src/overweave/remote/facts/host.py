@@ -13,7 +13,6 @@ from typing import Any
 from overweave.core import registry
 from overweave.core.command import query_script
 from overweave.core.errors import OverweaveError
-from overweave.core.former_fields import keep_former_fields
 from overweave.core.frozen import frozen
 from overweave.core.parallel import start_in_background
 from overweave.core.protocols import Reader
@@ -101,7 +100,6 @@ PARTS = "parts"
 ADVERTISE_FLAG = "--cluster-advertise="
 
 
-@keep_former_fields
 @frozen
 class HostFacts(FactsWithParts):
     """The observed state of one host: its Docker engine, its interfaces, and what Overweave has installed.

@@ -5,11 +5,6 @@ A step need not be listed here: that only shortens its import.
 
 from __future__ import annotations
 
-from functools import partial
-from typing import TYPE_CHECKING
-
-from overweave.core.former_paths import find_moved_name
-
 from .base import abbreviate_names
 from .containers import (
     FinishBoot,
@@ -34,6 +29,3 @@ from .store_waits import AwaitLeader
 from .swarm import InitSwarm, JoinSwarm, LeaveSwarm, RemoveNode
 from .tunnel import ClosePorts, InstallTunnel, RemoveTunnel
 from .units import InstallUnit, RemoveUnit, TuneLink
-
-if not TYPE_CHECKING:
-    __getattr__ = partial(find_moved_name, __name__)

@@ -17,8 +17,6 @@ from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL
 from overweave.networks.trace.build import identify_shared_network, trace_path
 from overweave.networks.trace.facts import RouteTo
 from overweave.networks.trace.model import HopKind
-from overweave.overlay.backend import Backend
-from overweave.overlay.driver.data_path import OVERLAY_DRIVER
 from overweave.overlay.interface.data_path import Transport
 from overweave.overlay.interface.lookup import serves_other_network, with_backend
 from overweave.overlay.planning.network import compute_container_mtu, compute_needed_underlay_mtu
@@ -61,12 +59,3 @@ def test_trace_in_direct_mode_shows_a_plain_route_between_host_subnets_without_v
     hops = trace_path(*ends, network, known={}).hops
     assert network.driver == "routed"
     assert [hop.kind for hop in hops[4:-4]] == [HopKind.ROUTE, HopKind.UNDERLAY, HopKind.UNDERLAY]
-
-
-@pytest.mark.parametrize(("flag", "expected"), [(True, OVERLAY_DRIVER), (False, DATA_PATH)])
-def test_legacy_overlay_driver_flag_of_backend_selects_overlay_or_routed_data_path(flag, expected):
-    class ThirdParty(Backend):
-        overlay_driver = flag
-        is_member = plan_deploy = removal = None
-
-    assert ThirdParty().data_path is expected

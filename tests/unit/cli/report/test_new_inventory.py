@@ -17,8 +17,8 @@ from overweave.cli.report.new_inventory import format_new_inventory as text_of
 from overweave.core.model import Access, Fleet, Host, Tunnel
 from overweave.inventory import load
 from overweave.inventory.schema import build_json_schema
-from overweave.overlay.backend import with_backend
 from overweave.overlay.deployment_plan import plan_deployment
+from overweave.overlay.interface.lookup import with_backend
 
 DEFAULT_SETTINGS = {"store": {}, "images": {}}
 EXPECTED_INVENTORY = """\

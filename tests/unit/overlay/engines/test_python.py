@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 from tests.golden import test_plans
 
-from overweave.overlay.backend import backend_of
 from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.engines import python
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.system.python import INSTALL_FAILURE_FILE, PythonFacts
 from overweave.remote.steps import Plan
 

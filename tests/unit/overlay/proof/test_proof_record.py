@@ -13,7 +13,7 @@ from tests.golden.test_plans import make_deployed_site
 from overweave.core.errors import Refused
 from overweave.core.model import Access, Host
 from overweave.core.parallel import CancelFlag
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.proof import proof_record
 from overweave.overlay.proof import proof_target as proof_place
 from overweave.overlay.proof.choice import OVERLAY_ONLY, select_checks

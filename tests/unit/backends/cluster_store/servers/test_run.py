@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from tests.unit.backends.cluster_store.servers.standings import SERVERS, make_health, make_site
 
-from overweave.backends.cluster_store.servers import former
 from overweave.backends.cluster_store.servers.run import (
     AddServers,
     RemoveServer,
@@ -151,18 +150,3 @@ def test_replace_server_is_refused_without_spare_host():
         "  -> add a host to the inventory and run `overweave deploy-overlay`, or run `overweave "
         "store-remove-server`"
     )
-
-
-@pytest.mark.parametrize(
-    ("arguments", "request_"),
-    [
-        ({"add": ""}, AddServers()),
-        ({"add": "host4,host5"}, AddServers(("host4", "host5"))),
-        ({"remove": "host1"}, RemoveServer("host1")),
-        ({"gone": {"10.0.0.15"}}, RemoveServer(dead={"10.0.0.15"})),
-        ({"remove": "host1", "replace_by": ""}, ReplaceServer("host1")),
-        ({"gone": {"host5"}, "replace_by": "host4"}, ReplaceServer(dead={"host5"}, by="host4")),
-    ],
-)
-def test_legacy_keyword_arguments_convert_to_add_remove_or_replace_server_requests(arguments, request_):
-    assert former.build_request(**arguments) == request_
