@@ -28,7 +28,7 @@ LAYERS = (
 )
 """Bottom to top: a folder imports from those below it, and never from one beside it."""
 OVERLAY_ORDER = """
-    session layers converge address_use interface fleet_networks network_gaps underlay engines
+    session layers converge address_use interface step_context fleet_networks network_gaps underlay engines
     planning base_backend driver probing units required_ports tunnel firewall guard preflight status gather
     gather_details traffic_stops deployment_plan doctor proof changes open_firewalls validate deploy
     backend_removal rotate_keys bench check watch

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from functools import cache, partial
-from typing import NoReturn, cast
 
 from overweave.core.errors import OverweaveError
-from overweave.core.frozen import frozen
-from overweave.core.model import Fleet
 from overweave.core.parallel import count_probe_rounds, start_in_background
 from overweave.core.protocols import Activity, call_ignoring_404
-from overweave.core.store_protocols import KeyValue
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import OVERLAY_CHECKS, Matrix, PairResult
 from overweave.overlay.proof.proof_record import record_proof_results
@@ -27,7 +24,7 @@ from overweave.remote.undo import build_network_create_args
 from .fleet_networks import list_anchored_networks, list_networks
 from .gather import gather_facts
 from .guard.plans import plan_guard, plan_guard_narrowing
-from .interface.lookup import backend_of, no_store
+from .interface.lookup import backend_of
 from .planning import anchor
 from .planning.network import build_existing_network_spec
 from .proof.booting import wait_for_boot_anchors
@@ -37,17 +34,8 @@ from .proof.moves import find_adopted_networks, require_connected_hosts
 from .proof.pairs import ProofObservations
 from .proof.retry import prove_until_settled
 from .session import Session
+from .step_context import build_step_context
 from .tunnel.move import list_unrouted_hosts
-
-
-@frozen
-class _NoStore:
-    """A placeholder for the key-value store of a backend that has none. Any use raises `Refused`."""
-
-    fleet: Fleet
-
-    def __getattr__(self, name: str) -> NoReturn:
-        raise no_store(self.fleet)
 
 
 def step_context(session: Session) -> StepContext:
@@ -74,26 +62,7 @@ def step_context(session: Session) -> StepContext:
                 f"the proof is red: {matrix.summary}", hint="see `overweave validate-overlay`"
             )
 
-    def get_store(at: str = "") -> KeyValue:
-        """Return a client of the cluster store, through host ``at`` if given, or a placeholder if the backend
-        has no store."""
-        return backend_of(session.fleet).store(session, at) or cast(KeyValue, _NoStore(session.fleet))
-
-    return StepContext(
-        session.hosts,
-        get_store(),
-        session.clock,
-        session.cancel,
-        session.progress,
-        audit=session.audit,
-        lock=session.lock.check,
-        prove=prove_pairs_of,
-        agent=get_store,
-        logs=session.fleet.store.logs,
-        unstarted=session.unstarted,
-        record=session.record,
-        admit=session.admit,
-    )
+    return replace(build_step_context(session), prove=prove_pairs_of)
 
 
 def apply_plan(session: Session, plan: Plan, done: Done | None = None) -> Done:

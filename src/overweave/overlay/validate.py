@@ -15,11 +15,11 @@ from overweave.overlay.proof.booting import wait_for_boot_anchors
 from overweave.overlay.proof.choice import Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.run import prove
+from overweave.remote.apply.run import apply
 from overweave.remote.facts.docker.engine import parse_images
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, ProvideImage, Stage, make_plan
 
-from .changes import apply_plan
 from .doctor.lower_layers import explain_hanging_engines, refuse_with_root_cause
 from .engines import python
 from .engines.image_sources import check_image_steps
@@ -38,6 +38,7 @@ from .proof.each_network import pick_decisive_proof, prove_each_network
 from .proof.pairs import ProofObservations
 from .proof.proof_target import refuse_without_network, require_two_hosts
 from .session import Session
+from .step_context import build_step_context
 
 
 def validate(
@@ -116,7 +117,7 @@ def prepare_hosts_for_proof(
         with provide_images_temporarily(session, facts, images):
             # An empty plan would be in the hosts' audit logs, and routine proofs would rotate changes away.
             if plan := make_plan(*bridges.stages, Stage("left over", left_over)):
-                apply_plan(session, plan)
+                apply(plan, build_step_context(session))
             yield
 
 
@@ -146,7 +147,7 @@ def provide_images_temporarily(
         raise_refusals(findings_to_refusals(check_image_steps(session, facts, steps)))
         try:
             if plan := make_plan(Stage("image", steps)):
-                apply_plan(session, plan)
+                apply(plan, build_step_context(session))
             yield
         finally:
             with session.cancel.lifted():
