@@ -6,7 +6,7 @@ Where `fab deploy-overlay` does its work, below src/overweave/:
     what it does, in order          backends/cluster_store/deploy.py, PHASES; backends/swarm/deploy.py
     the template of docker.service  backends/cluster_store/docker.service.conf.j2
     Consul in host mode             backends/cluster_store/stores/common.py, build_container_spec
-    the proof between all hosts     overlay/proof/run.py, prove
+    the proof between all hosts     checks/proof/run.py, prove
 
 docs/contributing/architecture.md has the way between them.
 """

@@ -12,13 +12,11 @@ from collections.abc import Sequence
 from importlib import import_module
 from pathlib import Path
 
-from overweave.lab.recipe import DEFAULT_ENGINE, RECIPES
-
-from . import bed, deployments, inventories, process, soak
-from .deployments import AGAIN, DEPLOY, PROOF, Series
-from .picture import Line, draw
-from .targets import targets
-from .tools import (
+from benchmarks import bed, deployments, inventories, process, soak
+from benchmarks.deployments import AGAIN, DEPLOY, PROOF, Series
+from benchmarks.picture import Line, draw
+from benchmarks.targets import targets
+from benchmarks.tools import (
     ANSIBLE,
     BEFORE,
     ENCRYPTED,
@@ -32,6 +30,7 @@ from .tools import (
     parse_revision,
     tools_for,
 )
+from overweave.lab.recipe import DEFAULT_ENGINE, RECIPES
 
 MODES = (
     "startup",

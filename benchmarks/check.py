@@ -7,11 +7,10 @@ import time
 from collections.abc import Sequence
 from statistics import median
 
+from benchmarks.targets import Target, conclude
+from benchmarks.tools import install_revision, parse_revision
+from benchmarks.workload import deployed, parser_of
 from overweave.agent.check.survey import YOUNG_SECONDS
-
-from .targets import Target, conclude
-from .tools import install_revision, parse_revision
-from .workload import deployed, parser_of
 
 HOSTS, FACTOR = 3, 10
 WITHOUT_CHECK = "5f140571"

@@ -9,12 +9,11 @@ from collections import Counter
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
+from benchmarks import rolling
+from benchmarks.deployments import last_words
+from benchmarks.targets import Target, conclude
+from benchmarks.workload import Workload, deployed, journal, must, parser_of, usage
 from overweave.lab import LabHost
-
-from . import rolling
-from .deployments import last_words
-from .targets import Target, conclude
-from .workload import Workload, deployed, journal, must, parser_of, usage
 
 STEADY, SLOTS = 2, 5
 """On each host: containers that keep running, and names under which others come and go."""

@@ -27,13 +27,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from statistics import median
 
+from benchmarks import bed, phases, process
+from benchmarks.deployments import AGAIN, DEPLOY, TITLES
+from benchmarks.tools import BEFORE, OVERWEAVE, Command, fab, install_revision, parse_revision
+from benchmarks.workload import ENGINE, parser_of
 from overweave.lab import Lab
 from overweave.lab.recipe import RECIPES
-
-from . import bed, phases, process
-from .deployments import AGAIN, DEPLOY, TITLES
-from .tools import BEFORE, OVERWEAVE, Command, fab, install_revision, parse_revision
-from .workload import ENGINE, parser_of
 
 REQUESTS = {"commands": phases.COMMAND, "API calls": phases.API_CALL}
 COLUMNS = ("wall", "waiting", "tool", "ssh", "systemd", "engines", *REQUESTS)

@@ -6,12 +6,11 @@ import json
 import os
 from statistics import median
 
+from benchmarks import bed as lab_bed
+from benchmarks.costs import list_host_cgroups, read_counters
+from benchmarks.release_bed import Bed, Project
+from benchmarks.targets import Target
 from overweave.lab import Lab
-
-from . import bed as lab_bed
-from .costs import list_host_cgroups, read_counters
-from .release_bed import Bed, Project
-from .targets import Target
 
 CLIENT_COUNTS = (10, 100)
 

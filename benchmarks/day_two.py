@@ -6,9 +6,8 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from benchmarks.workload import ENGINE, Workload, deployed, parser_of
 from overweave.lab.recipe import DEFAULT_ENGINE
-
-from .workload import ENGINE, Workload, deployed, parser_of
 
 THREE = ("-H", "host1,host2,host3")
 

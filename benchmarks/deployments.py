@@ -16,12 +16,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median
 
-from overweave.core.errors import OverweaveError
-from overweave.core.model import Fleet
-from overweave.lab.recipe import DEFAULT_ENGINE
-
-from . import bed, gossip, process
-from .tools import (
+from benchmarks import bed, gossip, process
+from benchmarks.tools import (
     ANSIBLE,
     BEFORE,
     OVERWEAVE,
@@ -32,6 +28,9 @@ from .tools import (
     fab,
     install_docker_sdk,
 )
+from overweave.core.errors import OverweaveError
+from overweave.core.model import Fleet
+from overweave.lab.recipe import DEFAULT_ENGINE
 
 DEPLOY, AGAIN, PROOF, GOSSIP, MEMORY = "deploy", "again", "proof", "gossip", "memory"
 UNITS = {DEPLOY: "s", AGAIN: "s", PROOF: "s", GOSSIP: "s", MEMORY: "MB"}

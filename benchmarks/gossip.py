@@ -10,7 +10,7 @@ import fabric
 from overweave.core.errors import GossipError
 from overweave.core.model import Fleet
 from overweave.core.parallel import run_parallel
-from overweave.overlay.session import connect
+from overweave.fleet.session import connect
 from overweave.remote.gossip.exchange import fetch_gossip_view
 
 READINGS = 5

@@ -12,8 +12,8 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 from pathlib import Path
 
-from .growth_picture import Cost, Curves, picture
-from .process import read_peak_megabytes
+from benchmarks.growth_picture import Cost, Curves, picture
+from benchmarks.process import read_peak_megabytes
 
 TITLES = {
     "preflight": "preflight's checks",

@@ -8,8 +8,8 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from . import process
-from .tools import FAB, ROOT
+from benchmarks import process
+from benchmarks.tools import FAB, ROOT
 
 MEMORY = 2 << 20
 """KiB of address space that the program gets."""

@@ -11,15 +11,14 @@ from pathlib import Path
 
 import yaml
 
+from benchmarks import bed
+from benchmarks.release_bed import Bed
+from benchmarks.shop import PLACES
+from benchmarks.targets import Target
+from benchmarks.workload import ENGINE, Workload, must
 from overweave.inventory.load import load_fleet
 from overweave.lab import Lab, LabHost, faults
 from overweave.lab.waiting import wait_for
-
-from . import bed
-from .release_bed import Bed
-from .shop import PLACES
-from .targets import Target
-from .workload import ENGINE, Workload, must
 
 FIRMWARE_SECONDS = 20
 """A lab host boots at once. So it stays off for as long as a quick machine takes to reach its kernel."""

@@ -8,14 +8,13 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from benchmarks.targets import Target, conclude
+from benchmarks.tools import install_revision
+from benchmarks.workload import Workload, deployed, is_healthy, journal, must, parser_of, usage
 from overweave.agent.check.survey import YOUNG_SECONDS
 from overweave.agent.monitor.rounds import INTERVAL_SECONDS
 from overweave.lab import LabHost
 from overweave.lab.waiting import wait_for
-
-from .targets import Target, conclude
-from .tools import install_revision
-from .workload import Workload, deployed, is_healthy, journal, must, parser_of, usage
 
 HOSTS, SCRAPE_SECONDS = 3, 15
 INSIDE = "nsenter --net=$(docker inspect -f '{{.NetworkSettings.SandboxKey}}' host1-0)"

@@ -16,14 +16,13 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from benchmarks import maintenance
+from benchmarks.release_bed import Bed, Project
+from benchmarks.targets import Target, conclude
+from benchmarks.tools import install_revision, parse_revision
+from benchmarks.workload import deployed, must, parser_of
 from overweave.lab import LabHost
 from overweave.lab.waiting import wait_for
-
-from . import maintenance
-from .release_bed import Bed, Project
-from .targets import Target, conclude
-from .tools import install_revision, parse_revision
-from .workload import deployed, must, parser_of
 
 PARTS = ("gap", "files", "maintenance")
 RATE = "50mbit"

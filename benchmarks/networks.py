@@ -7,11 +7,10 @@ import re
 from collections.abc import Sequence
 from statistics import median
 
+from benchmarks import bed
+from benchmarks.targets import Target, conclude
+from benchmarks.workload import ENGINE, Workload, deployed, inside, must, parser_of
 from overweave.lab import LabHost
-
-from . import bed
-from .targets import Target, conclude
-from .workload import ENGINE, Workload, deployed, inside, must, parser_of
 
 FEW, USUAL, MANY = 5, 10, 50
 ROUTED = ("--backend", "routed")

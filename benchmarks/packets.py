@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from .stream import prepare_requests, ratio, stream
-from .targets import Target, conclude
-from .workload import Workload, deployed, must, parser_of
+from benchmarks.stream import prepare_requests, ratio, stream
+from benchmarks.targets import Target, conclude
+from benchmarks.workload import Workload, deployed, must, parser_of
 
 Measures = tuple[Callable[[], float], Callable[[], float]]
 """Of throughput and of latency."""

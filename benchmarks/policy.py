@@ -11,13 +11,12 @@ from typing import Any
 
 import yaml
 
+from benchmarks.routed import AGENT, NOW
+from benchmarks.stream import PORT, ratio, stream
+from benchmarks.targets import Target, conclude
+from benchmarks.workload import Workload, deployed, inside, must, parser_of
 from overweave.agent.model.policy import POLICY_FILE
 from overweave.lab import LabHost
-
-from .routed import AGENT, NOW
-from .stream import PORT, ratio, stream
-from .targets import Target, conclude
-from .workload import Workload, deployed, inside, must, parser_of
 
 RULES = 1000
 # Prints when a SYN to an address is first answered. The kernel would repeat its own only after a second.

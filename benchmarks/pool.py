@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from datetime import datetime
 
+from benchmarks.release_bed import Bed
+from benchmarks.targets import Target
+from benchmarks.workload import must
 from overweave.lab import LabHost
 from overweave.lab.waiting import wait_for
-
-from .release_bed import Bed
-from .targets import Target
-from .workload import must
 
 PATIENCE_SECONDS = 700
 """A swarm's names have a TTL of 600 s."""

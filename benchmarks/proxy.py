@@ -15,6 +15,8 @@ from http.client import HTTPConnection
 from pathlib import Path
 from statistics import median
 
+from benchmarks.targets import Target, conclude
+from benchmarks.workload import Workload, deployed, must, parser_of, usage
 from overweave.agent.model.shared_containers import (
     API_SOCKET,
     ENDPOINT_FIELDS,
@@ -25,9 +27,6 @@ from overweave.agent.model.shared_containers import (
 )
 from overweave.lab import LabHost
 from overweave.lab.program_image import create_program_image
-
-from .targets import Target, conclude
-from .workload import Workload, deployed, must, parser_of, usage
 
 MANY, BURST, PAUSE_SECONDS = 2000, 100, 3
 """Traefik applies a change at once only if the last one was over 2 s ago."""

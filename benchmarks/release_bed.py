@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import process, stock_image
-from .workload import Workload
+from benchmarks import process, stock_image
+from benchmarks.workload import Workload
 
 PROJECTS = Path(__file__).with_name("projects")
 

@@ -12,15 +12,14 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
+from benchmarks import crowd, pool, shop
+from benchmarks.release_bed import Bed
+from benchmarks.site import BROKEN, count_answers, start_clients, write_site
+from benchmarks.site_client import WAYS
+from benchmarks.targets import Target, conclude
+from benchmarks.tools import install_revision, parse_revision
+from benchmarks.workload import deployed, must, parser_of
 from overweave.lab.program_image import create_program_image
-
-from . import crowd, pool, shop
-from .release_bed import Bed
-from .site import BROKEN, count_answers, start_clients, write_site
-from .site_client import WAYS
-from .targets import Target, conclude
-from .tools import install_revision, parse_revision
-from .workload import deployed, must, parser_of
 
 LAYOUTS = {"1": (1, "host2"), "2 x 2": (2, "host2,host3")}
 """The replicas on each host, and the hosts."""

@@ -7,12 +7,11 @@ import re
 from collections.abc import Sequence
 from statistics import median
 
+from benchmarks.routed import AGENT
+from benchmarks.targets import Target, conclude
+from benchmarks.workload import Workload, deployed, inside, must, parser_of, usage
 from overweave.lab import LabHost
 from overweave.lab.waiting import wait_for
-
-from .routed import AGENT
-from .targets import Target, conclude
-from .workload import Workload, deployed, inside, must, parser_of, usage
 
 # Arguments: a name, the number of queries, and how many are under way at once. Prints the median time
 # between two answers in milliseconds, and the answers per second.

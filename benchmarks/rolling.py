@@ -7,7 +7,7 @@ import os
 import threading
 from collections import Counter
 
-from .workload import SERVER, Workload, must
+from benchmarks.workload import SERVER, Workload, must
 
 HEALTH = "netstat -ltn | grep -q :80"
 SLOW_SERVER = f"sleep 1; {SERVER}"

@@ -8,11 +8,10 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from statistics import median
 
+from benchmarks.targets import Target, conclude
+from benchmarks.workload import Workload, deployed, inside, must, parser_of, usage
 from overweave.lab import LabHost, faults
 from overweave.lab.waiting import wait_for
-
-from .targets import Target, conclude
-from .workload import Workload, deployed, inside, must, parser_of, usage
 
 AGENT = "overweave-routed.service"
 ASKING = """\

@@ -10,16 +10,15 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from benchmarks import shop_client
+from benchmarks.release_bed import PROJECTS, Bed
+from benchmarks.shop_client import BUSY, LOST, SENT, TIMEOUT_SECONDS, WAYS
+from benchmarks.targets import Target
+from benchmarks.workload import must
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab import LabHost
 from overweave.lab.faults import power_off, power_on
 from overweave.lab.waiting import wait_for
-
-from . import shop_client
-from .release_bed import PROJECTS, Bed
-from .shop_client import BUSY, LOST, SENT, TIMEOUT_SECONDS, WAYS
-from .targets import Target
-from .workload import must
 
 SICK = "sick"
 """The version that listens and answers, but fails its health check."""

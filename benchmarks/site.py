@@ -8,11 +8,10 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from benchmarks.site_client import WAYS
+from benchmarks.workload import must
 from overweave.lab import LabHost
 from overweave.lab.waiting import wait_for
-
-from .site_client import WAYS
-from .workload import must
 
 BROKEN = "broken"
 SERVER = f"""\

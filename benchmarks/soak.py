@@ -9,8 +9,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import bed, process
-from .tools import ROOT, fab
+from benchmarks import bed, process
+from benchmarks.tools import ROOT, fab
 
 HEALED = "gossip islands were healed"
 

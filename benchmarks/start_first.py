@@ -15,10 +15,10 @@ from itertools import count
 from pathlib import Path
 from statistics import median
 
-from . import process
-from .targets import Target, conclude
-from .tools import install_revision, parse_revision
-from .workload import Workload, deployed, parser_of
+from benchmarks import process
+from benchmarks.targets import Target, conclude
+from benchmarks.tools import install_revision, parse_revision
+from benchmarks.workload import Workload, deployed, parser_of
 
 ONE_BY_ONE = "350b33e6"
 """The last revision in which each container cost a health interval and a whole drain."""

@@ -12,8 +12,8 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from . import process
-from .tools import ROOT, install_revision, parse_revision
+from benchmarks import process
+from benchmarks.tools import ROOT, install_revision, parse_revision
 
 WANTED = 0.25
 """Seconds for a command that only describes."""

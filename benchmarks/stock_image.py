@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .debian_image import DebianImage
+from benchmarks.debian_image import DebianImage
 
 IMAGE = "stock:1"
 PACKAGES = (

@@ -8,9 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from statistics import quantiles
 
+from benchmarks.workload import inside, must
 from overweave.lab import LabHost
-
-from .workload import inside, must
 
 PORT, REQUEST_PORT, SECONDS, TURNS = 5201, 5202, 1, 21
 RECEIVER = f"""\

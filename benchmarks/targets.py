@@ -5,10 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from statistics import median
 
+from benchmarks.deployments import AGAIN, DEPLOY, GOSSIP, MEMORY, PROOF, UNITS, Series, ratio
+from benchmarks.tools import ANSIBLE, ENCRYPTED, OVERWEAVE, ROUTED, SAME_STORE, SCRIPT, SWARM_ENGINES
 from overweave.lab.recipe import DEFAULT_ENGINE
-
-from .deployments import AGAIN, DEPLOY, GOSSIP, MEMORY, PROOF, UNITS, Series, ratio
-from .tools import ANSIBLE, ENCRYPTED, OVERWEAVE, ROUTED, SAME_STORE, SCRIPT, SWARM_ENGINES
 
 RUNS_FOR_A_TAIL = 5
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from overweave.core.model import Fleet
 from overweave.lab import LabHost
 from overweave.lab.recipe import DEFAULT_ENGINE
-from overweave.overlay.planning.roles import choose_server_count
+from overweave.network.planning.roles import choose_server_count
 
 ROOT = Path(__file__).parents[1]
 HERE = Path(__file__).parent

@@ -13,11 +13,11 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from . import process
-from .round_trips import MAX_ROUND_TRIPS, run_lockstep
-from .targets import Target, conclude
-from .tools import install_revision
-from .workload import Workload, deployed, must, parser_of
+from benchmarks import process
+from benchmarks.round_trips import MAX_ROUND_TRIPS, run_lockstep
+from benchmarks.targets import Target, conclude
+from benchmarks.tools import install_revision
+from benchmarks.workload import Workload, deployed, must, parser_of
 
 VOLUME = "/var/lib/docker/volumes/bench_data/_data"
 PLACES = ("--place=db=host3", "--place=api=host1,host2")

@@ -12,13 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+from benchmarks import bed, process
+from benchmarks.deployments import last_words
+from benchmarks.tools import fab
 from overweave.core.model import Fleet
 from overweave.lab import Lab, LabHost
 from overweave.lab.waiting import wait_for
-
-from . import bed, process
-from .deployments import last_words
-from .tools import fab
 
 ENGINE, UNIT = "28", "overweave-monitor.service"
 SERVER = "trap 'kill $!; sleep 2; exit' TERM; httpd -f -p 80 & wait"

@@ -15,23 +15,23 @@ from ipaddress import IPv4Address
 from itertools import permutations
 
 from tests.golden.site import Site, inventory_of
+from tests.unit.checks.doctor import overlay, swarmed
+from tests.unit.checks.preflight.test_machines import HEALTHY_MACHINE
+from tests.unit.checks.preflight.test_pairs import GOOD_UNDERLAY_PINGS, GOOD_VXLAN_PINGS, GOSSIP_PORTS
 from tests.unit.cli.report import fleets
-from tests.unit.overlay.doctor import overlay, swarmed
-from tests.unit.overlay.preflight.test_machines import HEALTHY_MACHINE
-from tests.unit.overlay.preflight.test_pairs import GOOD_UNDERLAY_PINGS, GOOD_VXLAN_PINGS, GOSSIP_PORTS
 
 from overweave.backends.cluster_store.facts.records import parse_records
+from overweave.checks.doctor.checks import run_doctor_checks
+from overweave.checks.doctor.fault import Checkup
+from overweave.checks.preflight.checks import run_preflight_checks
+from overweave.checks.proof.matrix import Cause, Matrix, PairResult, VxlanEvidence
+from overweave.checks.status import summarize
 from overweave.cli.report import findings_text, plan_text, text
 from overweave.cli.report.proof import matrix as matrix_text
 from overweave.cli.report.proof.html import render_proof_page
 from overweave.cli.report.terminal import SafeConsole
 from overweave.core.model import VNIS_OPTION
-from overweave.overlay.deployment_plan import plan_deployment
-from overweave.overlay.doctor.checks import run_doctor_checks
-from overweave.overlay.doctor.fault import Checkup
-from overweave.overlay.preflight.checks import run_preflight_checks
-from overweave.overlay.proof.matrix import Cause, Matrix, PairResult, VxlanEvidence
-from overweave.overlay.status import summarize
+from overweave.deploy.plan import plan_deployment
 from overweave.remote.facts.between.paths import HostEnd, MeasuredPath, PairFacts
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import HostLive, Live

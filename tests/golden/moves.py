@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 
 from overweave.backends.swarm.steps.nodes import ChangeRole
 from overweave.core.model import ANCHOR_LABEL, SPEC_LABEL
-from overweave.hosts.migrate.turn import MigrationState
+from overweave.operations.migrate.turn import MigrationState
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.docker.docker_unit import DROP_IN
 from overweave.remote.facts.docker.engine import Container

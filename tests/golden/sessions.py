@@ -20,8 +20,8 @@ from overweave.core.command import CommandResult
 from overweave.core.errors import ConnectionProblem, EngineError
 from overweave.core.parallel import CancelFlag
 from overweave.core.render import read_bundled_script
+from overweave.fleet.session import Session
 from overweave.inventory import load
-from overweave.overlay.session import Session
 from overweave.remote.facts.docker.attachments import parse_attachments
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.tuning import FILES, QUEUE

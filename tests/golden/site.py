@@ -57,11 +57,11 @@ from overweave.backends.swarm.steps.swarm_network import (
 from overweave.backends.swarm.steps.swarm_secrets import Renewal, UnlockSwarm
 from overweave.core.command import CommandResult, Secret
 from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
+from overweave.fleet.interface.lookup import with_backend
 from overweave.inventory import load
-from overweave.overlay.interface.lookup import with_backend
-from overweave.overlay.underlay.addresses import ENGINE_PORT
-from overweave.overlay.underlay.tunnel_interface import resolve_tunnel
-from overweave.overlay.units.monitor import resolve_monitor
+from overweave.network.underlay.addresses import ENGINE_PORT
+from overweave.network.underlay.tunnel_interface import resolve_tunnel
+from overweave.network.units.monitor import resolve_monitor
 from overweave.projects.hosts.addresses import ForgetAddresses
 from overweave.projects.hosts.departure import RemoveSecrets
 from overweave.projects.steps.addresses import TranslateAddresses

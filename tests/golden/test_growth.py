@@ -15,12 +15,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.golden.large_fleet import LargeFleet, render_reports
 
+from overweave.checks.preflight.firewall_relay import PeerSampler
+from overweave.checks.status import HostState, State
 from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.cli.report import findings_text, plan_text, text
 from overweave.core.findings import error, note
-from overweave.overlay.preflight.firewall_relay import PeerSampler
-from overweave.overlay.status import HostState, State
-from overweave.overlay.underlay.addresses import Advertise
+from overweave.network.underlay.addresses import Advertise
 from overweave.remote.steps import RemoveVolume, Stage, StartContainer, make_plan
 
 get_large_fleet = cache(LargeFleet)

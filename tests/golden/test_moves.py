@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from overweave.hosts.migrate.to_store import plan_turns_to_store
-from overweave.hosts.migrate.to_swarm import plan_store_removal, plan_turns_to_swarm
+from overweave.operations.migrate.to_store import plan_turns_to_store
+from overweave.operations.migrate.to_swarm import plan_store_removal, plan_turns_to_swarm
 from overweave.operations.questions import Effect, make_question
 
 from .moves import MigratingFleet, is_address_holder, make_store_inventory

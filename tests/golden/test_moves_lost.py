@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from overweave.hosts.migrate.to_store import check_rollback_losses
+from overweave.operations.migrate.to_store import check_rollback_losses
 from overweave.remote.facts.docker.engine import Container, NetworkFact
 from overweave.remote.facts.swarm.contents import ServiceSummary, SwarmContents
 from overweave.remote.facts.swarm.nodes import Node, SwarmFacts

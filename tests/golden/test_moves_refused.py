@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from overweave.hosts.migrate.preflight import check_migration_preconditions, choose_swarm_pool
+from overweave.operations.migrate.preflight import check_migration_preconditions, choose_swarm_pool
 from overweave.remote.facts.swarm.migration import IpamPool, StoreOverlay
 from overweave.remote.facts.swarm.nodes import SwarmMembership
 

@@ -21,10 +21,10 @@ from overweave.backends.cluster_store.preflight import store
 from overweave.backends.cluster_store.teardown import plan_teardown
 from overweave.core.errors import FleetError, OverweaveError
 from overweave.core.findings import findings_to_refusals
-from overweave.hosts import destroy
-from overweave.overlay.deployment_plan import plan_deployment
-from overweave.overlay.guard.plans import plan_guard_removal
-from overweave.overlay.tunnel.phases import plan_unused_tunnel_removal
+from overweave.deploy.plan import plan_deployment
+from overweave.network.guard.plans import plan_guard_removal
+from overweave.network.tunnel.phases import plan_unused_tunnel_removal
+from overweave.operations.teardown import make_teardown
 from overweave.remote.steps import RestartEngine
 
 from .site import Site, format_plan_lines, inventory_of
@@ -193,7 +193,7 @@ def test_swarm_teardown_restores_hosts_and_keeps_preexisting_swarm(count, of):
 
 
 def plan_site_teardown(site):
-    return destroy.make_teardown(SimpleNamespace(fleet=site.fleet), site.facts())
+    return make_teardown(SimpleNamespace(fleet=site.fleet), site.facts())
 
 
 @pytest.mark.parametrize(("first", "then"), [(1, 3), (1, 5), (3, 1), (3, 5), (5, 3)])

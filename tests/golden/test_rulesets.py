@@ -69,7 +69,7 @@ def render_tunnel_guard():
 
     Without a verb, the script only defines its functions. Two stubs replace the host's file and link.
     """
-    script = (resources.files("overweave") / "overlay/guard/guard.sh").read_text()
+    script = (resources.files("overweave") / "network/guard/guard.sh").read_text()
     script += """
         subnet=10.64.0.0/24 sources='10.64.0.1 10.0.0.1' targets=10.0.0.2 ports='udp/4789 udp/7946 tcp/7946'
         guarded='udp/4789 tcp/9790' senders='10.0.0.1 10.0.0.2 fd00::3' foreign=''

@@ -13,8 +13,8 @@ PLANNER = """\
 import pickle, sys, types
 sys.modules["overweave.backends.cluster_store"] = None
 from overweave.core.errors import OverweaveError
-from overweave.hosts.destroy import make_teardown
-from overweave.overlay.deployment_plan import plan_deployment
+from overweave.operations.teardown import make_teardown
+from overweave.deploy.plan import plan_deployment
 
 def plan(scenario, facts):
     try:

@@ -16,12 +16,12 @@ from tests.unit.remote.facts.test_host import QUERY_OUTPUTS, CannedReader
 
 from overweave.backends.cluster_store.clients.consul import ConsulHttp
 from overweave.backends.cluster_store.teardown import plan_teardown
+from overweave.checks.status import summarize
 from overweave.cli.report import data, terminal, text
 from overweave.core.command import Secret
 from overweave.core.errors import ConnectionProblem, EngineError, OverweaveError, StoreError
 from overweave.core.model import Access, Fleet, Host
-from overweave.overlay.deployment_plan import plan_deployment
-from overweave.overlay.status import summarize
+from overweave.deploy.plan import plan_deployment
 from overweave.remote.clients import http
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.facts.fleet import FleetFacts

@@ -11,13 +11,13 @@ from rich.table import Table
 from rich.text import Text
 from tests.unit.cli.report.fleets import make_hostile_proof
 
+from overweave.checks.status import HostState, State
 from overweave.cli.execution.executor import _format_with_notes
 from overweave.cli.report import findings_text, plan_text, text
 from overweave.cli.report.proof import matrix as matrix_text
 from overweave.cli.report.terminal import SafeConsole
 from overweave.core.errors import CommandFailed, EngineError
 from overweave.core.findings import Finding, Preflight, Severity
-from overweave.overlay.status import HostState, State
 from overweave.remote.steps import Plan, RestartEngine, Stage, WriteFile
 
 HOSTILE_STRINGS = [

@@ -8,12 +8,12 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from tests.kernel.spaces import PREFIX, run_checked
-from tests.unit.overlay.preflight.test_machines import HEALTHY_MACHINE
+from tests.unit.checks.preflight.test_machines import HEALTHY_MACHINE
 
+from overweave.checks.doctor.checks import run_doctor_checks
+from overweave.checks.preflight.checks import run_preflight_checks
 from overweave.core.command import CommandResult
-from overweave.overlay.doctor.checks import run_doctor_checks
-from overweave.overlay.preflight.checks import run_preflight_checks
-from overweave.overlay.underlay.expected_routes import list_expected_flows
+from overweave.network.underlay.expected_routes import list_expected_flows
 from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.net import forwarding, interfaces, namespaces, routing, vxlan_devices
 

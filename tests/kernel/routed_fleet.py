@@ -20,8 +20,8 @@ from overweave.agent.model.policy import GATE_FILE, POLICY_FILE, format_policy_f
 from overweave.agent.model.routed_config import BRIDGE, VXLAN, RoutedConfig, RoutedMember
 from overweave.agent.routed.errors import AGENT_STATE_FILE, RUN_FOLDER
 from overweave.backends.routed.facts.routed import CONFIG, KEY, PROGRAM
+from overweave.checks.probing.answers import decode_answer
 from overweave.lab.waiting import wait_for
-from overweave.overlay.probing.answers import decode_answer
 from overweave.remote.agent import bundle_program
 
 MEMBERS = tuple(RoutedMember(n, f"host{n}", f"192.0.2.{n}", f"2001:db8::{n}") for n in (1, 2))

@@ -14,11 +14,11 @@ from overweave.core.errors import Refused
 from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
-from overweave.overlay.bench.answers import BenchAgentReport
-from overweave.overlay.bench.ends import BenchEnd
-from overweave.overlay.bench.figures import MEASURES, OVERLAY, UNDERLAY, EgressDevice
-from overweave.overlay.bench.measure import BenchOptions, run_benchmark
 from overweave.remote.agent import NO_PYTHON, AgentProgram
+from overweave.traffic.bench.answers import BenchAgentReport
+from overweave.traffic.bench.ends import BenchEnd
+from overweave.traffic.bench.figures import MEASURES, OVERLAY, UNDERLAY, EgressDevice
+from overweave.traffic.bench.measure import BenchOptions, run_benchmark
 
 pytestmark = pytest.mark.kernel
 

@@ -22,8 +22,8 @@ from overweave.agent.model.records import (
 from overweave.agent.model.routed_config import POLICY_TABLE
 from overweave.agent.monitor.watch import WatchRequestHandler
 from overweave.agent.probe.trace_translations import TranslationRequestHandler
+from overweave.checks.probing.answers import decode_answer
 from overweave.lab.waiting import wait_for
-from overweave.overlay.probing.answers import decode_answer
 
 pytestmark = pytest.mark.kernel
 HOSTS = tuple(Host(one.name, one.address, 22, one.address) for one in MEMBERS)

@@ -11,9 +11,9 @@ from tests.kernel.test_segments import FRONT
 from overweave.agent.check.requests import CheckRequests
 from overweave.agent.model.records import ProbeSettings
 from overweave.agent.model.routed_config import BRIDGE
-from overweave.overlay.check.causes.search import CauseSearch
-from overweave.overlay.check.verdict import iter_probe_findings
-from overweave.overlay.probing.check_probes import ProbeOutcome
+from overweave.checks.check.causes.search import CauseSearch
+from overweave.checks.check.verdict import iter_probe_findings
+from overweave.checks.probing.check_probes import ProbeOutcome
 
 pytestmark = pytest.mark.kernel
 DECOYS = """\

@@ -34,7 +34,7 @@ def host(stack, lost):
     for one, (ipv4, ipv6) in ((host, OWN), (lost, LOST)):
         one.sh(f"ip address add {ipv4}/24 dev eth0; ip address add {ipv6}/64 dev eth0")
         one.listen(7946)
-    (host.root / "run/fence.sh").write_text(read_bundled_script("overlay/planning/fence.sh"))
+    (host.root / "run/fence.sh").write_text(read_bundled_script("network/planning/fence.sh"))
     host.sh(WRITE)
     return host
 

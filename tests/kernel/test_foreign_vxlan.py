@@ -8,7 +8,7 @@ import re
 import pytest
 from tests.golden.site import Site, inventory_of
 from tests.kernel.lone_host import HOST, create_isolated_namespace, summarize_finding
-from tests.unit.overlay.doctor.swarmed import SwarmOverlay
+from tests.unit.checks.doctor.swarmed import SwarmOverlay
 
 from overweave.core.command import query
 from overweave.core.model import VNIS_OPTION

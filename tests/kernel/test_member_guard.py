@@ -37,7 +37,7 @@ def host(stack, peer):
     host.sh("mkdir /run/guard /run/overweave-guard /run/bin")
     members = Members(frozenset({"udp/4789", "tcp/9790"}), frozenset({OWN, MEMBER, MEMBER6}))
     (host.root / "run/guard/members").write_text(members.text())
-    (host.root / "run/guard/guard.sh").write_text(read_bundled_script("overlay/guard/guard.sh"))
+    (host.root / "run/guard/guard.sh").write_text(read_bundled_script("network/guard/guard.sh"))
     return host
 
 

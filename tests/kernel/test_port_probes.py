@@ -9,13 +9,13 @@ import pytest
 from tests.kernel.spaces import ONE, THREE, TWO
 from tests.kernel.test_proof_agent import add_drop_rule, run_in_background
 
+from overweave.checks.probing.syn_probes import CLOSED, OPEN, Netns, SynProbe, SynRequest, send_probes
 from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
-from overweave.networks.trace.capture import capture_packets
-from overweave.networks.trace.echo import NOT_SENT_MESSAGE, EchoCount, EchoResult, send_echoes
-from overweave.networks.trace.model import NamespaceRef
-from overweave.networks.trace.port import UDP, Port, PortCheck, probe_udp_port
-from overweave.overlay.probing.syn_probes import CLOSED, OPEN, Netns, SynProbe, SynRequest, send_probes
+from overweave.traffic.trace.capture import capture_packets
+from overweave.traffic.trace.echo import NOT_SENT_MESSAGE, EchoCount, EchoResult, send_echoes
+from overweave.traffic.trace.model import NamespaceRef
+from overweave.traffic.trace.port import UDP, Port, PortCheck, probe_udp_port
 
 pytestmark = pytest.mark.kernel
 

@@ -9,13 +9,13 @@ from dataclasses import replace
 import pytest
 from tests.kernel.spaces import NETWORK, ONE, THREE, TWO, run_checked
 
+from overweave.checks.probing.agent_stages import READY, wait_for_stage
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.agent_jobs import MAX_PARALLEL_JOBS, CheckJob, run_checks
+from overweave.checks.proof.agents import LIGHT_STAGE, AgentReport, ProbeEndpoint
 from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
-from overweave.overlay.probing.agent_stages import READY, wait_for_stage
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.agent_jobs import MAX_PARALLEL_JOBS, CheckJob, run_checks
-from overweave.overlay.proof.agents import LIGHT_STAGE, AgentReport, ProbeEndpoint
 from overweave.remote.agent import AgentProgram
 
 pytestmark = pytest.mark.kernel

@@ -7,10 +7,10 @@ import contextlib
 import pytest
 from tests.kernel.spaces import ONE, TWO
 
+from overweave.checks.proof.cleartext_capture import ExpectedEncryption, capture_cleartext
+from overweave.checks.proof.matrix import EncryptionTraffic
 from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
-from overweave.overlay.proof.cleartext_capture import ExpectedEncryption, capture_cleartext
-from overweave.overlay.proof.matrix import EncryptionTraffic
 
 pytestmark = pytest.mark.kernel
 

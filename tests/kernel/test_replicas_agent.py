@@ -9,9 +9,9 @@ from tests.kernel.spaces import ONE, THREE, TWO
 
 from overweave.agent.probe.replicas import LARGE_ANSWER_BYTES, LARGE_PORT, PORT
 from overweave.backends.swarm.services.large_response import judge_answer
+from overweave.checks.probing.agent_stages import READY, StagedReport, wait_for_stage
 from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
-from overweave.overlay.probing.agent_stages import READY, StagedReport, wait_for_stage
 from overweave.remote.agent import AgentProgram
 
 pytestmark = pytest.mark.kernel

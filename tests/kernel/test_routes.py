@@ -8,10 +8,10 @@ from ipaddress import IPv6Interface
 import pytest
 from tests.golden.site import Site, inventory_of
 from tests.kernel.lone_host import HOST, create_isolated_namespace, summarize_finding
-from tests.unit.overlay.doctor.swarmed import SwarmOverlay
+from tests.unit.checks.doctor.swarmed import SwarmOverlay
 
-from overweave.overlay.preflight import routes
-from overweave.overlay.underlay.expected_routes import find_vpn_interfaces
+from overweave.checks.preflight import routes
+from overweave.network.underlay.expected_routes import find_vpn_interfaces
 from overweave.remote.facts.net.interfaces import Interface
 
 pytestmark = pytest.mark.kernel

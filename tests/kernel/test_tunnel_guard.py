@@ -64,8 +64,8 @@ def host(stack, peer):
         one.sh(f"ip address add {outside}/24 dev eth0; ip address add {inside}/24 dev overweave0")
     peer.sh(f"ip address add {ROUTER}/24 dev eth0")
     scripts = {
-        "guard.sh": read_bundled_script("overlay/guard/guard.sh"),
-        "routes.sh": read_bundled_script("overlay/tunnel/tunnel-routes.sh"),
+        "guard.sh": read_bundled_script("network/guard/guard.sh"),
+        "routes.sh": read_bundled_script("network/tunnel/tunnel-routes.sh"),
     }
     host.sh("mkdir /run/tunnel")
     for name, text in (FILES | scripts).items():

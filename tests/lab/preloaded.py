@@ -22,8 +22,8 @@ from functools import cache
 from pathlib import Path
 
 import overweave
+from overweave.checks.preflight.advisories import load_advisories
 from overweave.core.render import _get_jinja_environment
-from overweave.overlay.preflight.advisories import load_advisories
 from overweave.remote.agent import bundle_program
 
 MAX_REQUEST_BYTES = 1 << 16

@@ -12,7 +12,7 @@ from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.virtual import APPARMOR, boot_virtual_machines
 
 from overweave.core.render import read_bundled_script
-from overweave.overlay.tunnel.phases import render_tunnel_files
+from overweave.network.tunnel.phases import render_tunnel_files
 from overweave.remote.facts.installed.tunnel import FOLDER, UNIT, question
 from overweave.remote.facts.installed.tunnel_files import InterfaceConfig, PeerEntry
 

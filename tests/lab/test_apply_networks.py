@@ -10,9 +10,9 @@ from tests.lab.host_state import diff_full_state, diff_persistent_state
 from tests.lab.outcome import load_json_report
 from tests.lab.slot import NET
 
+from overweave.deploy.declared.shim import derive_shim_device_name
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
-from overweave.networks.declared.shim import derive_shim_device_name
 
 pytestmark = pytest.mark.lab
 RUN_CONTAINER = "docker run -d --name {0} --stop-signal KILL --restart always busybox:1.30.1 sleep 9999"

@@ -9,7 +9,7 @@ from tests.lab.marks import CURRENT, CURRENT_ID
 from tests.lab.outcome import ALL_PAIRS_GREEN, load_json_report
 from tests.lab.slot import NET
 
-from overweave.overlay.proof.rules import RULES
+from overweave.checks.proof.rules import RULES
 
 pytestmark = pytest.mark.lab
 

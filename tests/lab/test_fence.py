@@ -93,7 +93,7 @@ def test_fence_is_upgraded_repaired_and_outlasts_firewalls_and_a_boot(fleet):
     assert fleet.do("host1", "systemctl show -p MainPID docker") == engine
 
     # The unit for MTU probing is judged by the kernel, too.
-    unit = render_template("overlay/units/mtu-probing.service.j2", setting=mtu_probing.SYSCTL_PATH)
+    unit = render_template("network/units/mtu-probing.service.j2", setting=mtu_probing.SYSCTL_PATH)
     install_unit(fleet, "host2", mtu_probing.UNIT, {mtu_probing.UNIT_FILE: unit})
     fleet.do("host2", f"echo 0 > {mtu_probing.SYSCTL_PATH}")
     fleet.fab("repair", "--yes").ok()

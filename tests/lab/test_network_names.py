@@ -8,7 +8,7 @@ import pytest
 from tests.lab.marks import CURRENT
 from tests.lab.projects import SERVER, Project, create_project_bed
 
-from overweave.networks.declared.substitutes import make_substitute
+from overweave.deploy.declared.substitutes import make_substitute
 
 pytestmark = pytest.mark.lab
 

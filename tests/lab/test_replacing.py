@@ -11,9 +11,9 @@ from tests.lab.outcome import NOTHING_TO_DO
 from tests.lab.swarms import create_swarm_bed, run_idle_container
 from tests.lab.test_conformance import assert_nothing_is_left
 
+from overweave.fleet.session import connect
 from overweave.inventory.load import load_fleet
 from overweave.lab.waiting import wait_for
-from overweave.overlay.session import connect
 from overweave.remote.steps.endpoints import DetachContainer
 
 pytestmark = pytest.mark.lab

@@ -12,7 +12,7 @@ from tests.lab.slot import NET
 
 from overweave.core.command import query
 from overweave.core.model import Access, Fleet, Host
-from overweave.overlay.session import connect
+from overweave.fleet.session import connect
 from overweave.remote.ssh.errors import REFUSED_HINT
 
 pytestmark = pytest.mark.lab

@@ -9,10 +9,10 @@ from tests.lab.marks import CURRENT, mark_long
 from tests.lab.swarms import create_swarm_bed, run_idle_container
 
 from overweave.core.render import read_bundled_script
+from overweave.deploy.changes import step_context
+from overweave.fleet.session import connect
 from overweave.inventory.load import load_fleet
 from overweave.lab.waiting import wait_for
-from overweave.overlay.changes import step_context
-from overweave.overlay.session import connect
 from overweave.remote.apply.containers import start_stopped_containers
 from overweave.remote.apply.fleet_context import RunningContainer
 from overweave.remote.facts.swarm.unassigned_addresses import find_networks_with_unassigned_address

@@ -12,8 +12,8 @@ from tests.unit.remote.facts.docker.test_docker_unit import DOCKER_CE, SYSTEMCTL
 from overweave.core.command import CommandResult
 from overweave.core.errors import ConnectionProblem
 from overweave.core.parallel import CancelFlag
+from overweave.fleet.session import LIVENESS_QUERY, Session
 from overweave.inventory import load
-from overweave.overlay.session import LIVENESS_QUERY, Session
 from overweave.remote.facts.docker import engine_death
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.lock import FleetLock

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from overweave.overlay.proof.rules import RULES, Rule
+from overweave.checks.proof.rules import RULES, Rule
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs/contributing/extend.md").read_text()

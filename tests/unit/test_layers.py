@@ -18,21 +18,22 @@ LAYERS = (
     {"agent"},
     {"core"},
     {"inventory", "remote", "lab"},
-    {"overlay"},
-    {"networks"},
+    {"fleet"},
+    {"network"},
+    {"checks"},
+    {"deploy"},
+    {"traffic"},
     {"backends"},
-    {"hosts"},
     {"projects"},
     {"operations"},
     {"cli"},
 )
 """Bottom to top: a folder imports from those below it, and never from one beside it."""
-OVERLAY_ORDER = """
-    session layers converge address_use interface step_context fleet_networks network_gaps underlay engines
-    planning base_backend driver probing units required_ports tunnel firewall guard preflight status gather
-    gather_details traffic_stops deployment_plan doctor proof changes open_firewalls validate deploy
-    backend_removal rotate_keys bench check watch
-"""
+FLEET_ORDER = "session layers converge address_use interface step_context networks network_gaps"
+NETWORK_ORDER = "underlay engines planning base_backend driver units required_ports tunnel firewall guard"
+CHECKS_ORDER = (
+    "probing preflight status gather gather_details traffic_stops doctor proof validate check watch"
+)
 PROJECT_PROGRAM_ORDER = """
     base containers files images data addresses comparison readiness health visits releases inspection
     services one_offs adoption leaving main
@@ -41,7 +42,13 @@ PROJECTS_ORDER = """
     backups survey reading shipping addresses steps releases images data hosts visits adoption planning
     check change daily
 """
-ORDERS = {"overlay": OVERLAY_ORDER, "agent/project": PROJECT_PROGRAM_ORDER, "projects": PROJECTS_ORDER}
+ORDERS = {
+    "fleet": FLEET_ORDER,
+    "network": NETWORK_ORDER,
+    "checks": CHECKS_ORDER,
+    "agent/project": PROJECT_PROGRAM_ORDER,
+    "projects": PROJECTS_ORDER,
+}
 """The packages whose parts have an order, bottom to top. A part is a subfolder or a loose module."""
 
 THIRD_PARTY_IMPORTERS = {
@@ -50,7 +57,7 @@ THIRD_PARTY_IMPORTERS = {
     "consul": ("backends/cluster_store/clients/",),
     "requests": ("remote/clients/", "backends/cluster_store/clients/"),
     "urllib3": ("remote/clients/",),
-    "fabric": ("remote/ssh/", "cli/", "overlay/session"),
+    "fabric": ("remote/ssh/", "cli/", "fleet/session"),
     "invoke": ("remote/ssh/", "cli/"),
     "yaml": ("inventory/",),
     "pydantic": ("inventory/",),
@@ -61,7 +68,7 @@ THIRD_PARTY_IMPORTERS = {
     **dict.fromkeys(("backports", "compression", "lz4"), ("projects/backups/compressions",)),
     "anycrc": ("projects/backups/redis_files",),
 }
-"""Third parties stay at the edge. `overlay/session` names Fabric's configuration, which it only hands on."""
+"""Third parties stay at the edge. `fleet/session` names Fabric's configuration, which it only hands on."""
 
 MODULES = sorted(str(p.relative_to(SOURCE).with_suffix("")) for p in SOURCE.rglob("*.py"))
 
@@ -171,17 +178,6 @@ def test_no_modules_import_each_other_at_run_time():
     TopologicalSorter(graph).prepare()  # Its CycleError lists the modules of a cycle.
 
 
-def test_backend_interface_imports_no_implementation():
-    allowed = ("overlay/interface/", "overlay/session/")
-    implementations = [
-        (name, what)
-        for name in ("backend", "data_path", "removal")
-        for _, what in iter_imports(f"overlay/interface/{name}", at_run_time=True)
-        if what.startswith("overlay/") and not what.startswith(allowed)
-    ]
-    assert implementations == []
-
-
 def test_third_party_imports_are_confined_to_allowed_modules():
     strays = [
         (module, imported)
@@ -201,7 +197,7 @@ def test_every_third_party_import_is_allowlisted():
     assert found <= set(THIRD_PARTY_IMPORTERS)
 
 
-BETWEEN_BACKENDS = ("backends/choice", "hosts/migrate/")
+BETWEEN_BACKENDS = ("backends/choice", "operations/migrate/")
 """Modules that choose a backend, or move a fleet from one to another."""
 DESIRED_STATE_MODULES = ("core/model", "inventory/")
 """The inventory has keys for each backend, and the wanted state has their values."""
@@ -213,7 +209,7 @@ BACKEND_ATTRIBUTE_READERS = {
         *BETWEEN_BACKENDS,
         *DESIRED_STATE_MODULES,
         "backends/",
-        "overlay/interface/lookup",
+        "fleet/interface/lookup",
         "cli/execution/fleet",
         "cli/execution/runner",
         "cli/report/new_inventory",
@@ -244,12 +240,12 @@ DATA_PATH_READS = {
     # These fill in the inventory's `routed:` key, or refuse it.
     ("inventory/build", "wanted.routed"),
     ("cli/execution/fleet", "chosen.routed"),
-    ("overlay/driver/data_path", "fleet.routed"),
+    ("network/driver/data_path", "fleet.routed"),
     # These facts hold the value.
     ("remote/facts/docker/engine", "self.routed"),
     # Only the word is the same: whether the kernel follows the tunnel's routes.
-    ("overlay/doctor/tunnel", "tunnel.routed"),
-    ("overlay/tunnel/move", "t.routed"),
+    ("checks/doctor/tunnel", "tunnel.routed"),
+    ("network/tunnel/move", "t.routed"),
 }
 """Every read of `.routed` in shared code. Other code asks a `DataPath`."""
 
@@ -277,7 +273,7 @@ def test_backend_neutral_modules_do_not_infer_backend_from_swarm_managers_or_its
     assert asked == []
 
 
-SHARED_PACKAGES = ("core/", "remote/", "overlay/", "networks/", "hosts/")
+SHARED_PACKAGES = ("core/", "remote/", "fleet/", "network/", "checks/", "deploy/", "traffic/")
 STORE_NAME_USERS = {
     # The values of the inventory's keys.
     "core/model",
@@ -287,9 +283,9 @@ STORE_NAME_USERS = {
     # Which stores an engine was built with, and what it logs about them.
     "remote/facts/docker/engine",
     "remote/journal",
-    "overlay/engines/dead_engine",
+    "network/engines/dead_engine",
     # Advice that names `migrate --to consul`.
-    "overlay/preflight/migration",
+    "checks/preflight/migration",
 }
 """The shared modules whose code names Consul or etcd."""
 

@@ -13,14 +13,14 @@ import overweave
 
 SOURCE = Path(overweave.__file__).parent
 CAPABILITY_MODULE = re.compile(
-    r"^(?!cli/|hosts/migrate/).*(doctor|check|preflight|status|monitor|guard|repair)"
+    r"^(?!cli/|operations/migrate/).*(doctor|check|preflight|status|monitor|guard|repair)"
 )
 MAIN_NETWORK = re.compile(r"fleet\.network\b|config\.(ranges|subnet6?)\b|find_(existing|matching)_overlay\(")
 ALL_NETWORKS = re.compile(r"list_networks\(|find_fleet_networks\(|\.segments\b|\.all_ranges\b")
 REASONS = {
     "It covers all networks, and names the main one differently.": """
         networks.report_gap run.run_check path_quality.check_mtu_fits_ipv6 calls.read""",
-    "Only the main network is known before the hosts are prepared. networks/declared/ checks the others.": """
+    "Only the main network is known before the hosts are prepared. deploy/declared/ checks the others.": """
         network.check_network_attributes network.check_replaced_network_unused swarm.check_network_name
         addresses.check_resolvers_outside_subnet addresses.check_subnet_size addresses._suggest_free_subnet
         addresses._check_peers_outside_subnet addresses._check_host_overlaps

@@ -1,4 +1,4 @@
-"""The three ways to build a network, each behind the interface in overlay/interface/.
+"""The three ways to build a network, each behind the interface in fleet/interface/.
 
 - swarm/ uses Swarm mode.
 - routed/ gives each host a bridge, with routes between them.

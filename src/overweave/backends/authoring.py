@@ -3,17 +3,17 @@
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.model import MANAGER_PORT, VXLAN_PORT
-from overweave.overlay.backend_removal import Removal
-from overweave.overlay.base_backend import PROOF_RECORDS
-from overweave.overlay.driver.backend import OverlayDriverBackend
-from overweave.overlay.engines.images import forget_deployment, provide_images
-from overweave.overlay.interface.checks import FIRST, Checks, Needs
-from overweave.overlay.interface.control_plane import ControlPlane, Membership
-from overweave.overlay.interface.ports import RequiredPort
-from overweave.overlay.interface.traits import Traits
-from overweave.overlay.planning.network import remove_anchors, remove_gateway_bridge
-from overweave.overlay.planning.phases import make_plan_of
-from overweave.overlay.planning.planner import (
+from overweave.deploy.backend_removal import Removal
+from overweave.fleet.interface.checks import FIRST, Checks, Needs
+from overweave.fleet.interface.control_plane import ControlPlane, Membership
+from overweave.fleet.interface.ports import RequiredPort
+from overweave.fleet.interface.traits import Traits
+from overweave.network.base_backend import PROOF_RECORDS
+from overweave.network.driver.backend import OverlayDriverBackend
+from overweave.network.engines.images import forget_deployment, provide_images
+from overweave.network.planning.network import remove_anchors, remove_gateway_bridge
+from overweave.network.planning.phases import make_plan_of
+from overweave.network.planning.planner import (
     Planner,
     create_network,
     record_first_state,

@@ -10,14 +10,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from ipaddress import IPv4Network
 
+from overweave.checks.preflight.engine import list_swarm_blocking_settings
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, MIN_VERSION_FOR_ROUTED, parse_docker_version
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.model import AUTO, CONSUL, ETCD, ROUTED, STORE_TITLES, SWARM, Fleet, Network
 from overweave.core.protocols import Activity, Progress
-from overweave.overlay.preflight.engine import list_swarm_blocking_settings
-from overweave.overlay.underlay.tunnel_interface import is_in_overlay
+from overweave.network.underlay.tunnel_interface import is_in_overlay
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
 

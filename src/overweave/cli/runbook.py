@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 
 from invoke.exceptions import Exit
 
+from overweave.checks.proof.choice import OVERLAY_ONLY, Choice
 from overweave.core.errors import OverweaveError, UsageError
 from overweave.core.frozen import frozen
-from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 
 from .execution.executor import FleetContext, cluster_task
 from .execution.options import CHECKING, GONE, HELP, RUNBOOK_RECORD, RunbookRecord, find_runbook_target
@@ -186,7 +186,7 @@ def prove(
     failure, and `Refused` if there is no overlay. A single host has no connections to test: that is reported,
     and the runbook continues.
     """
-    from overweave.overlay import validate
+    from overweave.checks import validate
 
     from .commands.overlay import end_with
     from .execution.runner import start_run

@@ -49,6 +49,6 @@ def list_backend_objects(module: str, name: str) -> list[str]:
 def list_data_paths() -> list[str]:
     """Return the import paths of the ways to carry packets between hosts, Docker's overlay driver first."""
     return [
-        "overweave.overlay.driver.data_path:OVERLAY_DRIVER",
+        "overweave.network.driver.data_path:OVERLAY_DRIVER",
         *list_backend_objects("data_path", "DATA_PATH"),
     ]

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from overweave.core.findings import Finding
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.steps import Plan
 from overweave.remote.steps.endpoints import DetachContainer
 

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 
 from overweave.core.frozen import frozen
 from overweave.core.wording import format_count, format_size
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.data.listing import DataRow, discard_copies, plan_forgetting, plan_pruning
 from overweave.projects.survey.facts import group_by_project, survey_host
 

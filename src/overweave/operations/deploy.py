@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
+from overweave.checks.proof.matrix import Matrix
+from overweave.checks.proof.proof_record import is_proven
 from overweave.core.compose import ComposeProject
 from overweave.core.errors import FleetError, Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
-from overweave.hosts.deployment import FleetDeployment, add_further_networks, deploy_all_networks
-from overweave.overlay.deploy import PlannedDeployment, build_deployment_plan, run_preflight
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.proof.proof_record import is_proven
-from overweave.overlay.session import Session
+from overweave.deploy.all_networks import FleetDeployment, add_further_networks, deploy_all_networks
+from overweave.deploy.run import PlannedDeployment, build_deployment_plan, run_preflight
+from overweave.fleet.session import Session
 from overweave.remote.steps import Plan, RemoveNetwork
 
 from .model import Applied, Confirm, Operation, Proposal
@@ -69,7 +69,7 @@ class Deploy(Operation[PlannedDeployment, FleetDeployment]):
         if applied.proof is not None or not self._needs_main_proof(session, applied):
             return applied.proof
         # Imported late: a run with nothing to do would wait for sixty modules.
-        from overweave.overlay.changes import prove_with_egress
+        from overweave.deploy.changes import prove_with_egress
 
         return prove_with_egress(session, session.found)
 

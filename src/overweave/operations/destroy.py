@@ -5,16 +5,16 @@ from __future__ import annotations
 from overweave.core.frozen import frozen
 from overweave.core.model import Host
 from overweave.core.wording import join_first_items
-from overweave.hosts.destroy import gather_teardown_facts, make_teardown_without, tear_down
-from overweave.hosts.projects import describe_leftovers
-from overweave.overlay.bench.untune import plan_untuning
-from overweave.overlay.engines.python import list_vacated_hosts
-from overweave.overlay.planning.network_in_use import describe_stranded
-from overweave.overlay.session import Session
+from overweave.deploy.project_losses import describe_leftovers
+from overweave.fleet.session import Session
+from overweave.network.engines.python import list_vacated_hosts
+from overweave.network.planning.network_in_use import describe_stranded
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
+from overweave.traffic.bench.untune import plan_untuning
 
 from .model import NO_AFTERCARE, Applied, Confirm, Operation, Proposal
+from .teardown import gather_teardown_facts, make_teardown_without, tear_down
 
 
 @frozen

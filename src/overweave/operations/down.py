@@ -10,9 +10,9 @@ from typing import NamedTuple
 from overweave.core.errors import Refused, UsageError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
-from overweave.networks.declared.run import apply_networks
-from overweave.networks.declared.selection import NetworkSelection
-from overweave.overlay.session import Session
+from overweave.deploy.declared.run import apply_networks
+from overweave.deploy.declared.selection import NetworkSelection
+from overweave.fleet.session import Session
 from overweave.projects.daily.down import list_absent_hosts, plan_down
 from overweave.projects.daily.leaving import Leaving, plan_leaving, survey_leaving
 from overweave.projects.daily.one_offs import survey_one_offs

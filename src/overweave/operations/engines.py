@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import field, replace
 
+from overweave.checks.gather import gather_facts
+from overweave.checks.gather_details import gather_machines
+from overweave.checks.preflight.advisories import check_upgrade_advisories
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.findings import Finding, Severity
 from overweave.core.frozen import frozen
-from overweave.overlay import changes
-from overweave.overlay.engines.rolling_restart import make_rolling_restart, make_rolling_upgrade
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.gather_details import gather_machines
-from overweave.overlay.preflight.advisories import check_upgrade_advisories
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
+from overweave.deploy import changes
+from overweave.fleet.session import Session
+from overweave.network.engines.rolling_restart import make_rolling_restart, make_rolling_upgrade
 from overweave.projects.daily import downtime
 from overweave.remote.steps import Plan, make_plan
 

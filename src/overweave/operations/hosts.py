@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from functools import partial
 
+from overweave.checks.doctor.repair import repair_entries
+from overweave.checks.gather import gather_facts
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.errors import FleetError, Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet, Host
-from overweave.hosts import membership
-from overweave.hosts.deployment import add_further_networks, deploy_all_networks, preview_further_networks
-from overweave.hosts.projects import describe_departure
-from overweave.overlay.bench.untune import plan_untuning
-from overweave.overlay.changes import apply_plan, step_context
-from overweave.overlay.deploy import PlannedDeployment
-from overweave.overlay.doctor.repair import repair_entries
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
+from overweave.deploy import membership
+from overweave.deploy.all_networks import add_further_networks, deploy_all_networks, preview_further_networks
+from overweave.deploy.changes import apply_plan, step_context
+from overweave.deploy.project_losses import describe_departure
+from overweave.deploy.run import PlannedDeployment
+from overweave.fleet.interface.lookup import backend_of
+from overweave.fleet.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
+from overweave.traffic.bench.untune import plan_untuning
 
 from .model import Aftercare, Applied, Confirm, Operation, Proposal
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from overweave.core.frozen import frozen
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.daily import downtime
 from overweave.remote.steps import Plan, Stage, Step, make_plan
 from overweave.remote.steps.maintenance import RebootHost, RunPatchCommand

@@ -6,11 +6,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Sequence
 from typing import Generic, Protocol, TypeVar
 
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.errors import OverweaveError
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.steps import Plan
 
 Details = TypeVar("Details")
@@ -114,7 +114,7 @@ class OnePlan(Operation[Details, None]):
 
     def apply(self, session: Session, proposal: Proposal[Details], confirm: Confirm) -> Applied[None]:
         # Imported late: a deployment with nothing to do would wait for sixty modules.
-        from overweave.overlay.changes import apply_plan
+        from overweave.deploy.changes import apply_plan
 
         if proposal.plan:
             apply_plan(session, proposal.plan)

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.errors import FleetError, Refused
 from overweave.core.frozen import frozen
-from overweave.networks.declared.plan import Reconciliation
-from overweave.networks.declared.run import (
+from overweave.deploy.declared.plan import Reconciliation
+from overweave.deploy.declared.run import (
     apply_reconciliation,
     gather_network_state,
     plan_and_check_networks,
     prove_networks,
 )
-from overweave.networks.declared.selection import LISTED_ONLY, NetworkSelection
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
+from overweave.deploy.declared.selection import LISTED_ONLY, NetworkSelection
+from overweave.fleet.session import Session
 from overweave.remote.steps import Plan, RemoveNetwork
 
 from .model import Applied, Confirm, Operation, Proposal

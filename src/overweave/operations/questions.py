@@ -9,7 +9,7 @@ from typing import NamedTuple
 from overweave.backends.routed.steps.policy import SetPolicy
 from overweave.core.frozen import frozen
 from overweave.core.model import IDLE_PREFIXES
-from overweave.overlay.tunnel.move import DEFAULT_MOVE_REASON
+from overweave.network.tunnel.move import DEFAULT_MOVE_REASON
 from overweave.remote.steps import LeaveNetwork, Plan, RejoinNetwork, RestartEngine, Step, UpgradeEngine
 from overweave.remote.steps.endpoints import RESTART_REASON, DetachContainer
 

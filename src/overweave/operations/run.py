@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Generic, Protocol
 
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.steps import Plan
 
 from .aftercare import SiteVisits, follow_up

@@ -13,19 +13,19 @@ from overweave.backends.cluster_store.rotation import plan_gossip_key_rotation
 from overweave.backends.swarm.gather import gather_for_swarm
 from overweave.backends.swarm.managers import plan_key_renewal
 from overweave.backends.swarm.rotate import plan_join_token_rotation
+from overweave.checks.gather import gather_facts
+from overweave.checks.proof.matrix import Matrix
+from overweave.checks.proof.proof_target import refuse_without_network
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
-from overweave.hosts.deployment import deploy_all_networks
-from overweave.overlay import changes
-from overweave.overlay.deploy import PlannedDeployment
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.proof.proof_target import refuse_without_network
-from overweave.overlay.rotate_keys import plan_new_keys
-from overweave.overlay.session import Session
-from overweave.overlay.tunnel.phases import plan_tunnel_key_rotation
+from overweave.deploy import changes
+from overweave.deploy.all_networks import deploy_all_networks
+from overweave.deploy.rotate_keys import plan_new_keys
+from overweave.deploy.run import PlannedDeployment
+from overweave.fleet.interface.lookup import backend_of
+from overweave.fleet.session import Session
+from overweave.network.tunnel.phases import plan_tunnel_key_rotation
 from overweave.remote.steps import Plan
 
 from .deploy import Deploy

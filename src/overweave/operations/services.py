@@ -7,9 +7,9 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
+from overweave.checks.gather import gather_facts
 from overweave.core.frozen import frozen
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.daily.control import StartContainers, plan_start, plan_stop
 from overweave.projects.hosts.held import hide_held_containers
 from overweave.projects.steps.services import choose_wait

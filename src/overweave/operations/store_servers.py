@@ -20,11 +20,11 @@ from overweave.backends.cluster_store.servers.run import (
 )
 from overweave.backends.cluster_store.store_facts import gather_store_state
 from overweave.backends.cluster_store.store_status import StoreState
+from overweave.checks.gather import gather_facts
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.frozen import frozen
-from overweave.overlay import changes
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
+from overweave.deploy import changes
+from overweave.fleet.session import Session
 from overweave.remote.steps import Plan, RestartEngine
 
 from .model import NO_AFTERCARE, USUAL_AFTERCARE, Applied, Confirm, Operation, Proposal

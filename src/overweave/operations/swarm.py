@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from overweave.backends.swarm import lost_quorum, managers, replace_address
 from overweave.backends.swarm.gather import gather_for_swarm
+from overweave.checks.gather import gather_facts
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.command import Secret
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
-from overweave.hosts.deployment import deploy_all_networks
-from overweave.overlay import changes
-from overweave.overlay.deploy import PlannedDeployment
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
+from overweave.deploy import changes
+from overweave.deploy.all_networks import deploy_all_networks
+from overweave.deploy.run import PlannedDeployment
+from overweave.fleet.session import Session
 from overweave.remote.steps import Plan, abbreviate_names
 
 from .deploy import Deploy

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from overweave.core.frozen import frozen
-from overweave.overlay.bench.figures import Benchmark
-from overweave.overlay.bench.measure import BenchOptions
-from overweave.overlay.bench.run import Bench
-from overweave.overlay.bench.settings import list_tuning_candidates
-from overweave.overlay.bench.trials import Trial
-from overweave.overlay.bench.untune import plan_untuning
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.steps import Plan, Stage, TuneLink, make_plan
+from overweave.traffic.bench.figures import Benchmark
+from overweave.traffic.bench.measure import BenchOptions
+from overweave.traffic.bench.run import Bench
+from overweave.traffic.bench.settings import list_tuning_candidates
+from overweave.traffic.bench.trials import Trial
+from overweave.traffic.bench.untune import plan_untuning
 
 from .model import NO_AFTERCARE, Applied, Confirm, OnePlan, Operation, Proposal
 

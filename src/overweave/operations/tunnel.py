@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+from overweave.checks.gather import gather_facts
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import Batch
-from overweave.hosts.leave_tunnel import TunnelExit, describe_new_addresses, leave_tunnel, plan_leave_tunnel
-from overweave.overlay import changes
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
+from overweave.deploy import changes
+from overweave.fleet.session import Session
 
+from .leave_tunnel import TunnelExit, describe_new_addresses, leave_tunnel, plan_leave_tunnel
 from .model import Applied, Confirm, Operation, Proposal
 
 

@@ -4,6 +4,7 @@ code of 3113de0b."""
 from __future__ import annotations
 
 from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 
 from invoke.exceptions import ParseError
@@ -15,9 +16,15 @@ from overweave.core.errors import UsageError
 from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
 from overweave.inventory.load import parse_fleet
-from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.lock import FleetLock
+
+IS_FORMER = not find_spec("overweave.projects.change")
+"""Whether the code is that of 3113de0b, in which the histories must find its known faults."""
+if IS_FORMER:
+    from overweave.overlay.session import Session
+else:
+    from overweave.fleet.session import Session
 
 
 @cache

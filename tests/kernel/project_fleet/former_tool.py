@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 
 from overweave.cli.execution.data_options import DataOptions, read_choices
+from overweave.overlay.changes import apply_plan
 from overweave.projects.facts import survey_fleet
 from overweave.projects.options import UpOptions
 from overweave.projects.placement import parse_places
@@ -16,7 +17,6 @@ from tests.kernel.project_fleet.commands import parse_command
 from overweave.cli.commands.drain import _make_choices
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import OverweaveError, UsageError
-from overweave.overlay.changes import apply_plan
 from overweave.projects.check import check_placements
 from overweave.projects.data.rules import Answer
 from overweave.projects.hosts import drain

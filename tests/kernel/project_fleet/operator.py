@@ -6,10 +6,9 @@ import contextlib
 import itertools
 import re
 import shlex
-from importlib.util import find_spec
 
 from tests.kernel.project_fleet.clients import Clients
-from tests.kernel.project_fleet.commands import open_session
+from tests.kernel.project_fleet.commands import IS_FORMER, open_session
 from tests.kernel.project_fleet.disks import list_missing_disks, read_all_files, uses_disk
 from tests.kernel.project_fleet.promises import ROLES, Witness
 from tests.kernel.project_fleet.remedies import (
@@ -24,8 +23,6 @@ from tests.kernel.project_fleet.remedies import (
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import ConnectionProblem, OverweaveError, Refused, UsageError
 
-IS_FORMER = not find_spec("overweave.projects.change")
-"""Whether the code is that of 3113de0b, in which the histories must find its known faults."""
 if IS_FORMER:
     from tests.kernel.project_fleet import former_tool as tool
 else:

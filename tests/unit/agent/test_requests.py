@@ -19,8 +19,8 @@ from tests.unit.test_layers import walk_run_time_code
 import overweave
 from overweave.agent.check.survey import YOUNG_SECONDS
 from overweave.agent.project import main as project_program
-from overweave.overlay.probing.answers import build_answer_decoder
-from overweave.overlay.probing.check_probes import MAX_RETRY_SECONDS
+from overweave.checks.probing.answers import build_answer_decoder
+from overweave.checks.probing.check_probes import MAX_RETRY_SECONDS
 from overweave.remote.agent import AGENT_PACKAGE, find_program_module
 
 ROOT = Path(overweave.__file__).parent
@@ -130,7 +130,7 @@ def test_each_answer_has_a_type_that_can_be_decoded(program):
 
 
 def test_sending_probes_does_not_load_the_program_that_makes_them():
-    script = "import sys, overweave.overlay.probing.check_probes; print(*sys.modules)"
+    script = "import sys, overweave.checks.probing.check_probes; print(*sys.modules)"
     loaded = subprocess.check_output((sys.executable, "-c", script), text=True).split()
     assert f"{AGENT_PACKAGE}.check.requests" in loaded
     assert {f"{AGENT_PACKAGE}.check.{name}" for name in ("main", "rounds", "survey")}.isdisjoint(loaded)

@@ -62,5 +62,5 @@ def test_up_plans_without_the_code_of_the_monitor_and_of_repairs():
         "[__import__(name) for name in LATER_MODULES]; print(*sys.modules)"
     )
     loaded = subprocess.check_output((sys.executable, "-c", program), text=True).split()
-    assert "overweave.overlay.units.monitor" in loaded
-    assert {"overweave.agent.monitor.main", "overweave.overlay.doctor.repair"}.isdisjoint(loaded)
+    assert "overweave.network.units.monitor" in loaded
+    assert {"overweave.agent.monitor.main", "overweave.checks.doctor.repair"}.isdisjoint(loaded)

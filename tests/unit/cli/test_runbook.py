@@ -8,14 +8,14 @@ import fabric
 import pytest
 from invoke.exceptions import Exit
 
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import Matrix, PairResult
 from overweave.cli.execution import session
 from overweave.cli.execution.maintenance import spell_out_remedies
 from overweave.cli.execution.options import READING
 from overweave.cli.execution.session import show_report
 from overweave.cli.runbook import FleetContext, Step, cluster_task, follow, one_by_one
 from overweave.core.errors import FleetError, Refused, UsageError
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import Matrix, PairResult
 from overweave.remote.steps import Plan, RestartEngine, Stage
 
 

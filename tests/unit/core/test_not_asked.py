@@ -10,6 +10,8 @@ import pytest
 from invoke.exceptions import Exit
 from tests.unit.sessions import FakeSessionFleet
 
+from overweave.checks.gather import gather_facts
+from overweave.checks.status import summarize
 from overweave.cli.execution.session import report_unreachable_on_exit
 from overweave.core import errors
 from overweave.core.errors import (
@@ -30,8 +32,6 @@ from overweave.core.not_asked import (
     require_all_connected,
 )
 from overweave.core.parallel import CancelFlag, run_parallel
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.status import summarize
 
 HOST2_UNREACHABLE = ConnectionProblem("no answer", hint="is the host up?", host="host2")
 

@@ -8,8 +8,8 @@ from tests.lab import minimal_backend
 from overweave.cli.execution.fleet import load_fleet
 from overweave.core import registry
 from overweave.core.errors import InventoryError, UsageError
+from overweave.fleet.interface.lookup import backend_of
 from overweave.inventory.load import parse_fleet
-from overweave.overlay.interface.lookup import backend_of
 
 
 @pytest.fixture

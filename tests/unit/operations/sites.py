@@ -8,8 +8,8 @@ from tests.golden.test_plans import converge_site, deploy, make_deployed_site
 
 from overweave.agent.model.placement import make_empty_record
 from overweave.backends.cluster_store.backup.save import take_store_backup
-from overweave.operations.migrate import Migrate
-from overweave.overlay.gather import gather_facts
+from overweave.checks.gather import gather_facts
+from overweave.operations.migrate.operation import Migrate
 from overweave.remote.facts.installed.projects import ProjectFacts
 from overweave.remote.facts.installed.tuning import FILES, QUEUE
 from overweave.remote.facts.system.before import MIGRATION_FILE

@@ -31,7 +31,6 @@ from overweave.operations import (
     engines,
     hosts,
     maintenance,
-    migrate,
     networks,
     repair,
     secrets,
@@ -42,8 +41,9 @@ from overweave.operations import (
     tunnel,
 )
 from overweave.operations.holding import HoldServices
+from overweave.operations.migrate.operation import FinishMigration, Migrate
 from overweave.operations.model import Operation
-from overweave.overlay.bench.measure import BenchOptions
+from overweave.traffic.bench.measure import BenchOptions
 
 
 @dataclass(frozen=True)
@@ -127,8 +127,8 @@ CASES = {
         tuning.Tune(BenchOptions()), sites.make_swarm, translates=False, reach=Reach.FIRST_PROOF
     ),
     "bench-overlay --untune": Case(tuning.Untune(), sites.make_tuned_swarm, questions=0, translates=False),
-    "migrate": Case(migrate.Migrate("swarm"), sites.make_store_with_a_client, reach=Reach.FIRST_PLAN),
-    "migrate --finish": Case(migrate.FinishMigration(), sites.make_migrated_swarm),
+    "migrate": Case(Migrate("swarm"), sites.make_store_with_a_client, reach=Reach.FIRST_PLAN),
+    "migrate --finish": Case(FinishMigration(), sites.make_migrated_swarm),
     "store-rebuild": Case(store.RebuildStore(), sites.make_consul_site_with_a_stopped_store),
 }
 

@@ -7,9 +7,9 @@ from tests.golden.sessions import open_session
 from tests.unit.operations import sites
 from tests.unit.operations.promises import Expected, Reach, check_promises
 
+from overweave.network.planning.fence import SetFence
 from overweave.operations.holding import HoldServices
 from overweave.operations.services import StopProjectServices
-from overweave.overlay.planning.fence import SetFence
 from overweave.projects.steps.records import RecordPlacement
 from overweave.projects.survey.facts import HostState
 from overweave.remote.steps import RemoveNode

@@ -6,9 +6,9 @@ import pytest
 from tests.unit.sessions import FakeSessionFleet
 
 from overweave.core.errors import Refused, UsageError
+from overweave.deploy.changes import apply_plan
 from overweave.operations.model import Applied, Operation, Proposal
 from overweave.operations.run import run_operation
-from overweave.overlay.changes import apply_plan
 from overweave.remote.steps import LeaveNetwork, RestartEngine, Stage, make_plan
 
 

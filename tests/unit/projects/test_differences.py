@@ -5,8 +5,8 @@ from tests.unit.inventory.test_compose import MAIN
 from tests.unit.inventory.test_compose_notes import FIXED
 from tests.unit.projects.test_up_plan import make_host, plan_for_states, read_files
 
+from overweave.checks.doctor.proxies import find_proxy_problems
 from overweave.inventory.load import parse_fleet
-from overweave.overlay.doctor.proxies import find_proxy_problems
 from overweave.projects.planning.obstacles import check_gateway_ports
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.fleet import FleetFacts

@@ -6,8 +6,8 @@ from tests.golden.site import Site, inventory_of
 
 from overweave.agent.model.placement import make_empty_record
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
-from overweave.hosts.projects import has_services
-from overweave.overlay.planning.abandoned import plan_readmission
+from overweave.deploy.project_losses import has_services
+from overweave.network.planning.abandoned import plan_readmission
 from overweave.projects.data.memory import make_place
 from overweave.projects.hosts.skipping import find_abandoned_hosts, list_lost_hosts
 from overweave.projects.survey.facts import HostState

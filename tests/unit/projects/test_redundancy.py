@@ -8,8 +8,8 @@ from overweave.agent.model.health import HostHealth, judge_project
 from overweave.agent.model.placement import Drain, make_empty_record
 from overweave.agent.model.vitals import Vitals
 from overweave.agent.monitor.project_watch import judge_groups
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import Matrix, PairResult
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import Matrix, PairResult
 from overweave.projects.check.redundancy import warn_of_crowded_hosts, warn_of_lost_redundancy
 from overweave.projects.survey.facts import HostState
 

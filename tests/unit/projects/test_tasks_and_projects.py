@@ -13,7 +13,7 @@ from overweave.core.errors import OverweaveError, Refused
 from overweave.operations.deploy import Deploy
 from overweave.operations.destroy import DestroyOverlay
 from overweave.operations.hosts import RemoveDeadHost, RemoveHost, ReplaceHost
-from overweave.operations.migrate import Migrate
+from overweave.operations.migrate.operation import Migrate
 from overweave.remote.facts.installed import projects
 from overweave.remote.facts.installed.monitor import SOCKET_FILES
 

@@ -9,10 +9,10 @@ from tests.unit.projects.test_up_plan import FOLDER, plan_for_states, read_files
 
 from overweave.agent.model.needs import HostImage, Ports
 from overweave.agent.model.placement import ServiceContainer, make_empty_record
+from overweave.checks.doctor.proxies import find_proxy_problems
 from overweave.core.errors import Refused, UsageError
 from overweave.inventory.compose.ports import list_fixed_ports
 from overweave.inventory.load import parse_fleet
-from overweave.overlay.doctor.proxies import find_proxy_problems
 from overweave.projects.hosts.compose_program import HostCompose
 from overweave.projects.planning.proxies import foresee_containers
 from overweave.projects.reading import local_files

@@ -43,11 +43,11 @@ def test_broken_links_fail_site_build(tmp_path):
 
 
 def test_link_outside_docs_is_rendered_as_file_path(tmp_path):
-    source = "../src/overweave/overlay/proof/rules.py"
+    source = "../src/overweave/checks/proof/rules.py"
     page = f"[the rules]({source}), [pyproject.toml](../pyproject.toml), [here](#here)"
     assert build_site(tmp_path, page) == (0, [])
     html = (tmp_path / "build/site/index.html").read_text()
-    assert "the rules (<code>src/overweave/overlay/proof/rules.py</code>)" in html
+    assert "the rules (<code>src/overweave/checks/proof/rules.py</code>)" in html
     assert "<code>pyproject.toml</code>, <a " in html
 
 

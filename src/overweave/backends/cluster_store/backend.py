@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, parse_docker_version
 from overweave.core.errors import Refused
 from overweave.core.model import DEFAULT_STORE_IMAGES, Fleet
-from overweave.overlay.driver.backend import OverlayDriverBackend
-from overweave.overlay.interface.traits import Traits, Words
-from overweave.overlay.session import Session
-from overweave.overlay.underlay.addresses import require_advertise_addresses
+from overweave.fleet.interface.traits import Traits, Words
+from overweave.fleet.session import Session
+from overweave.network.driver.backend import OverlayDriverBackend
+from overweave.network.underlay.addresses import require_advertise_addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -23,8 +23,8 @@ from .connection import make_store_client, refuse_without_consul
 from .facts.cluster import ClusterFacts
 
 if TYPE_CHECKING:
-    from overweave.overlay.backend_removal import Removal
-    from overweave.overlay.interface.checks import Checks
+    from overweave.deploy.backend_removal import Removal
+    from overweave.fleet.interface.checks import Checks
 
 
 PROOF_KEY_PREFIX = "overweave/proven/"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from overweave.core.model import Fleet, Store
 from overweave.core.render import read_bundled_script, render_template
-from overweave.overlay.units import systemd_unit
+from overweave.network.units import systemd_unit
 from overweave.remote.steps import Step
 
 from .facts.backup_timer import FOLDER, SCRIPT, SERVICE_FILE, UNIT, UNIT_FILE, BackupUnit

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from overweave.overlay.interface.checks import Added, Checks, Needs, Vnis
+from overweave.fleet.interface.checks import Added, Checks, Needs, Vnis
 
 from .facts.cluster import ClusterFacts
 from .host_facts import StoreHost
 from .stores import consul
 
 if TYPE_CHECKING:
+    from overweave.checks.doctor.checks import Check as DoctorCheck
+    from overweave.checks.doctor.places import Places
+    from overweave.checks.preflight.checks import Check
     from overweave.core.model import Fleet
-    from overweave.overlay.doctor.checks import Check as DoctorCheck
-    from overweave.overlay.doctor.places import Places
-    from overweave.overlay.preflight.checks import Check
-    from overweave.overlay.session import Session
+    from overweave.fleet.session import Session
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.live import Live
     from overweave.remote.steps import Plan
@@ -29,7 +29,7 @@ class ClusterStoreChecks(Checks):
 
     def preflight(self) -> Added[Check]:
         """Return this backend's preflight checks, keyed by the shared check that they follow."""
-        from overweave.overlay.preflight import exposed, identity, needed_ports, subnet_overlaps, tunnel_move
+        from overweave.checks.preflight import exposed, identity, needed_ports, subnet_overlaps, tunnel_move
 
         from . import lost_records
         from .preflight import engine, external_store, ports, store
@@ -51,8 +51,8 @@ class ClusterStoreChecks(Checks):
 
     def doctor(self) -> Added[DoctorCheck]:
         """Return this backend's doctor checks, keyed by the shared check that they follow."""
-        from overweave.overlay.doctor import endpoints as shared
-        from overweave.overlay.doctor import engines, forwarding, from_preflight, leftovers
+        from overweave.checks.doctor import endpoints as shared
+        from overweave.checks.doctor import engines, forwarding, from_preflight, leftovers
 
         from .doctor import endpoints, gossip, maintenance, records, store
 

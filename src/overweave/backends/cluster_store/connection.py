@@ -6,8 +6,8 @@ from overweave.core.errors import Refused
 from overweave.core.model import Fleet
 from overweave.core.protocols import Stream
 from overweave.core.store_protocols import KeyValue
-from overweave.overlay.interface.lookup import no_store
-from overweave.overlay.session import Session
+from overweave.fleet.interface.lookup import no_store
+from overweave.fleet.session import Session
 
 from .clients import etcd
 from .clients.protocols import ClusterStore, EtcdStore

@@ -13,12 +13,12 @@ from functools import cached_property
 
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
-from overweave.overlay.engines.images import provide_images
-from overweave.overlay.engines.restarts import make_restart_step
-from overweave.overlay.planning import anchor
-from overweave.overlay.planning.phases import make_plan_of
-from overweave.overlay.planning.planner import create_network, remove_old_network, run_anchors
-from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.network.engines.images import provide_images
+from overweave.network.engines.restarts import make_restart_step
+from overweave.network.planning import anchor
+from overweave.network.planning.phases import make_plan_of
+from overweave.network.planning.planner import create_network, remove_old_network, run_anchors
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.gossip.islands import find_unseen_peers

@@ -9,12 +9,12 @@ from functools import partial
 from typing import cast
 
 from overweave.backends.cluster_store.facts.records import extract_ids
+from overweave.checks.gather import gather_facts, poll_until_complete
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, StoreError
 from overweave.core.parallel import start_in_background
-from overweave.overlay.gather import gather_facts, poll_until_complete
-from overweave.overlay.interface.lookup import no_store
-from overweave.overlay.session import Session
-from overweave.overlay.underlay.addresses import ENGINE_PORT, choose_advertise_addresses
+from overweave.fleet.interface.lookup import no_store
+from overweave.fleet.session import Session
+from overweave.network.underlay.addresses import ENGINE_PORT, choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.store import records as store_records

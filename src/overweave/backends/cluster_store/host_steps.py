@@ -7,10 +7,10 @@ from functools import cached_property
 
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.overlay.engines.images import provide_images
-from overweave.overlay.planning.network import remove_left_over_probes
-from overweave.overlay.planning.planner import Planner
-from overweave.overlay.units import address_unit, boot_unit
+from overweave.network.engines.images import provide_images
+from overweave.network.planning.network import remove_left_over_probes
+from overweave.network.planning.planner import Planner
+from overweave.network.units import address_unit, boot_unit
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import AwaitLeader, RecordBefore, Step
 

@@ -13,14 +13,14 @@ from functools import cached_property
 from ipaddress import IPv4Address
 
 from overweave.agent.model.segments import FLOOD_MAC
+from overweave.checks.doctor.places import Places, locate_containers
+from overweave.checks.doctor.plan import plan_repair
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.overlay.doctor.places import Places, locate_containers
-from overweave.overlay.doctor.plan import plan_repair
-from overweave.overlay.engines.images import forget_deployment
-from overweave.overlay.planning.leaving import LEAVE_REASON, list_user_attachments, remove_own_containers
-from overweave.overlay.planning.phases import make_plan_of
-from overweave.overlay.units import boot_unit
+from overweave.network.engines.images import forget_deployment
+from overweave.network.planning.leaving import LEAVE_REASON, list_user_attachments, remove_own_containers
+from overweave.network.planning.phases import make_plan_of
+from overweave.network.units import boot_unit
 from overweave.remote.facts.base.parsing import normalize_ipv4
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.host import HostFacts

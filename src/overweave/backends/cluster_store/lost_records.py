@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from overweave.core.findings import Finding, error
 from overweave.core.grouping import group_by_key
-from overweave.overlay.engines.restarts import list_user_containers
+from overweave.network.engines.restarts import list_user_containers
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import abbreviate_names

@@ -5,8 +5,8 @@ from __future__ import annotations
 from overweave.core.errors import Refused
 from overweave.core.findings import findings_to_refusals
 from overweave.core.model import Fleet
-from overweave.overlay import deployment_plan
-from overweave.overlay.planning.leaving import (
+from overweave.deploy.plan import DEPLOY_FLEET_HINT
+from overweave.network.planning.leaving import (
     check_no_attached_containers,
     list_user_attachments,
     make_engine_down_refusal,
@@ -143,7 +143,7 @@ def check_only_settings_change(plan: Plan) -> list[Refused]:
         Refused(
             f"this would change another host: {s} ({s.why})",
             host=s.host,
-            hint=deployment_plan.DEPLOY_FLEET_HINT,
+            hint=DEPLOY_FLEET_HINT,
         )
         for s in plan.steps
         if isinstance(s, RestartEngine | CreateNetwork | RemoveNetwork)

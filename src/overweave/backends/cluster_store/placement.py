@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from overweave.core.model import CONSUL, ETCD, Fleet
-from overweave.overlay.planning.roles import choose_server_count, pick_hosts_across_zones
+from overweave.network.planning.roles import choose_server_count, pick_hosts_across_zones
 from overweave.remote.facts.docker.docker_unit import STORE_FLAG, DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

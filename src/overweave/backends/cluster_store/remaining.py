@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from overweave.core.errors import Refused
 from overweave.core.model import Host
-from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.base.parsing import normalize_ipv4
 from overweave.remote.facts.installed.boot_unit import UNIT_FILE
 from overweave.remote.facts.live import Live

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
+from overweave.checks.doctor.examine import gather_live
 from overweave.core.errors import EngineError, Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
 from overweave.core.model import OWN_PREFIXES, Host
 from overweave.core.not_asked import NAME_ALL_HOSTS
 from overweave.core.protocols import Activity, EngineReader
 from overweave.core.waiting import holds_within
-from overweave.overlay.backend_removal import Dead, Removal
-from overweave.overlay.doctor.examine import gather_live
-from overweave.overlay.planning import network_in_use
-from overweave.overlay.session import Session
-from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.deploy.backend_removal import Dead, Removal
+from overweave.fleet.session import Session
+from overweave.network.planning import network_in_use
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.base.parsing import require_text, translate_parse_errors
 from overweave.remote.facts.docker.networks import NO_SANDBOX_PREFIX
 from overweave.remote.facts.fleet import FleetFacts

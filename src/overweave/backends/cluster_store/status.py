@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from overweave.core.model import Fleet
 from overweave.core.printable import to_safe_line
-from overweave.overlay.interface.control_plane import ControlPlane, Membership
-from overweave.overlay.underlay.addresses import choose_advertise_addresses, collect_fleet_addresses
+from overweave.fleet.interface.control_plane import ControlPlane, Membership
+from overweave.network.underlay.addresses import choose_advertise_addresses, collect_fleet_addresses
 from overweave.remote.facts.docker.docker_unit import DROP_IN
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

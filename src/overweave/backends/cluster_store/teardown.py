@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from overweave.overlay.engines.restarts import make_restart_step
-from overweave.overlay.planning.network import remove_anchors, remove_gateway_bridge, remove_left_over_probes
-from overweave.overlay.planning.phases import make_plan_of
-from overweave.overlay.planning.planner import remove_images_and_records
-from overweave.overlay.units import address_unit, boot_unit
+from overweave.network.engines.restarts import make_restart_step
+from overweave.network.planning.network import remove_anchors, remove_gateway_bridge, remove_left_over_probes
+from overweave.network.planning.phases import make_plan_of
+from overweave.network.planning.planner import remove_images_and_records
+from overweave.network.units import address_unit, boot_unit
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts

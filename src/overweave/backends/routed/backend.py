@@ -12,10 +12,10 @@ from overweave.core.declared_networks import WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.findings import Severity
 from overweave.core.model import Batch
-from overweave.overlay.base_backend import BaseBackend
-from overweave.overlay.interface.backend import PerHostNetworks
-from overweave.overlay.interface.traits import Traits, Words
-from overweave.overlay.planning.replacement import add_reconnections
+from overweave.fleet.interface.backend import PerHostNetworks
+from overweave.fleet.interface.traits import Traits, Words
+from overweave.network.base_backend import BaseBackend
+from overweave.network.planning.replacement import add_reconnections
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
@@ -28,9 +28,9 @@ from .facts.routed import KEY, RoutedFacts
 from .steps.policy import SetPolicy
 
 if TYPE_CHECKING:
-    from overweave.overlay.backend_removal import Removal
-    from overweave.overlay.interface.checks import Checks
-    from overweave.overlay.session import Session
+    from overweave.deploy.backend_removal import Removal
+    from overweave.fleet.interface.checks import Checks
+    from overweave.fleet.session import Session
 
 
 class RoutedBackend(BaseBackend):

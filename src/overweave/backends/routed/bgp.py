@@ -10,7 +10,7 @@ from overweave.agent.model.routed_bgp import BgpConfig, Router, Uplink, filter_s
 from overweave.agent.model.routed_config import BRIDGE, TUNNEL_DEVICE, RoutedConfig
 from overweave.core.command import Secret
 from overweave.core.model import Fleet
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

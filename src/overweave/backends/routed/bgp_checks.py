@@ -9,10 +9,10 @@ from ipaddress import ip_network
 
 from overweave.agent.model.routed_bgp import BgpConfig, filter_same_family
 from overweave.agent.model.routed_config import FLANNEL, RoutedConfig
+from overweave.checks.doctor.engines import DEPLOY_HINT
+from overweave.checks.doctor.fault import Fault
 from overweave.core.findings import Finding, Severity, error, warning
-from overweave.overlay.doctor.engines import DEPLOY_HINT
-from overweave.overlay.doctor.fault import Fault
-from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.firewall.remedy import FORWARD_TO_DOCKER

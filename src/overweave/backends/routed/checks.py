@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 from overweave.agent.model.routed_config import PEER_PORT, VXLAN
 from overweave.core.findings import Finding
 from overweave.core.model import VXLAN_OVERHEAD
-from overweave.overlay.interface.checks import FIRST, Added, Checks, Needs, Vnis
-from overweave.overlay.interface.ports import RequiredPort
-from overweave.overlay.required_ports import PYTHON_PROCESS_NAMES
+from overweave.fleet.interface.checks import FIRST, Added, Checks, Needs, Vnis
+from overweave.fleet.interface.ports import RequiredPort
+from overweave.network.required_ports import PYTHON_PROCESS_NAMES
 from overweave.remote.facts.between.report import Port
 from overweave.remote.steps import CreateNetwork, Step
 
@@ -18,10 +18,10 @@ from . import flannel, network, policy, preflight, segments, slices
 from .deploy import uses_bgp
 
 if TYPE_CHECKING:
-    from overweave.overlay.doctor.checks import Check as DoctorCheck
-    from overweave.overlay.doctor.fault import Fault
-    from overweave.overlay.doctor.places import Places
-    from overweave.overlay.preflight.checks import Check
+    from overweave.checks.doctor.checks import Check as DoctorCheck
+    from overweave.checks.doctor.fault import Fault
+    from overweave.checks.doctor.places import Places
+    from overweave.checks.preflight.checks import Check
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.live import Live
 

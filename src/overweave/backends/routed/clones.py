@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from overweave.agent.model.routed_config import PEER_PORT, TUNNEL
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import slices
@@ -32,6 +32,6 @@ def has_unnamed_original(session: Session, facts: FleetFacts, name: str) -> bool
     if any(host.interfaces.find_by_address(address) for host in facts.hosts.values()):
         return False
     # Imported late: every deployment would wait for doctor's modules.
-    from overweave.overlay.planning.leaving import list_reachable_addresses
+    from overweave.network.planning.leaving import list_reachable_addresses
 
     return bool(list_reachable_addresses(session, name, {address: PEER_PORT}))

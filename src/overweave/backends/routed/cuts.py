@@ -8,12 +8,12 @@ from dataclasses import replace
 from overweave.agent.model.policy import Policy
 from overweave.core.grouping import group_by_key
 from overweave.core.protocols import Activity
-from overweave.networks.flows.gather import gather_flows
-from overweave.networks.flows.model import Flow, sum_flows_by_name
-from overweave.overlay.planning import network_in_use
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
+from overweave.network.planning import network_in_use
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Step
+from overweave.traffic.flows.gather import gather_flows
+from overweave.traffic.flows.model import Flow, sum_flows_by_name
 
 from . import slices
 from .facts.routed import RoutedFacts

@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterable, Sequence
 from overweave.agent.model.policy import HOSTS, Policy
 from overweave.agent.model.routed_config import DEVICE, FLANNEL, PEER_PORT, VXLAN
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED, Fleet
-from overweave.overlay.interface.data_path import DataPath, Transport
-from overweave.overlay.interface.ports import RequiredPort
+from overweave.fleet.interface.data_path import DataPath, Transport
+from overweave.fleet.interface.ports import RequiredPort
 from overweave.remote.facts.base.parsing import parse_uint
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.docker.engine import NetworkFact
@@ -73,7 +73,7 @@ class RoutedDataPath(DataPath):
     def find_transport(self, hosts: Iterable[HostFacts], network: str) -> Transport:
         """Describe how packets travel between the hosts (VXLAN or not, device, ranges), from the first
         agent's settings."""
-        from overweave.overlay.proof import signs
+        from overweave.checks.proof import signs
 
         config = next(filter(None, (host.part(RoutedFacts).config for host in hosts)), None)
         if config is None:

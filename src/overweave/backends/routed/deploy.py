@@ -16,10 +16,10 @@ from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.core.render import render_template
 from overweave.core.wording import format_count
-from overweave.overlay.engines.images import provide_images
-from overweave.overlay.planning import anchor, planner
-from overweave.overlay.planning.network import remove_left_over_probes
-from overweave.overlay.units.boot_unit import plan_restart_unit_install
+from overweave.network.engines.images import provide_images
+from overweave.network.planning import anchor, planner
+from overweave.network.planning.network import remove_left_over_probes
+from overweave.network.units.boot_unit import plan_restart_unit_install
 from overweave.remote.agent import FIND_PYTHON, NO_PYTHON, bundle_program
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts

@@ -19,7 +19,7 @@ from overweave.core.engine_versions import parse_docker_version
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD, Fleet
 from overweave.core.printable import quote_if_invisible
-from overweave.overlay.planning.network import (
+from overweave.network.planning.network import (
     build_request,
     choose_new_underlay_mtu,
     compute_container_mtu,
@@ -27,7 +27,7 @@ from overweave.overlay.planning.network import (
     compute_needed_underlay_mtu,
     find_matching_overlay,
 )
-from overweave.overlay.planning.network_diff import diff_network
+from overweave.network.planning.network_diff import diff_network
 from overweave.remote.facts.docker.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 

@@ -22,7 +22,7 @@ from overweave.core.declared_networks import (
 )
 from overweave.core.findings import Finding, error
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD, Fleet
-from overweave.overlay.planning.network_diff import DERIVED_BRIDGE_OPTIONS
+from overweave.network.planning.network_diff import DERIVED_BRIDGE_OPTIONS
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

@@ -18,12 +18,12 @@ from overweave.agent.model.policy import (
     describe_selector,
     format_policy_file,
 )
+from overweave.checks.preflight.kernel import advise_modules
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
 from overweave.core.printable import to_safe_line
 from overweave.core.shell_starts import start_shells_directly
-from overweave.overlay.fleet_networks import find_fleet_networks
-from overweave.overlay.preflight.kernel import advise_modules
+from overweave.fleet.networks import find_fleet_networks
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

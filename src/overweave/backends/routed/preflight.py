@@ -8,18 +8,18 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 
 from overweave.agent.model.routed_config import DIRECT, FLANNEL, RoutedConfig, RoutedMember
+from overweave.checks.preflight.ipv6 import IPV6_SETTINGS, check_ipv6_settings
+from overweave.checks.preflight.no_engine import check_missing_engine
+from overweave.checks.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
 from overweave.core.engine_versions import MIN_VERSION_FOR_ROUTED, parse_docker_version
 from overweave.core.findings import Finding, error
 from overweave.core.ip import is_ipv6
 from overweave.core.not_asked import NAME_ALL_HOSTS
-from overweave.overlay.engines.python import will_install_python
-from overweave.overlay.fleet_networks import list_networks
-from overweave.overlay.preflight.ipv6 import IPV6_SETTINGS, check_ipv6_settings
-from overweave.overlay.preflight.no_engine import check_missing_engine
-from overweave.overlay.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
-from overweave.overlay.session import Session
-from overweave.overlay.underlay.addresses import choose_advertise_addresses
-from overweave.overlay.underlay.tunnel_interface import is_in_overlay
+from overweave.fleet.networks import list_networks
+from overweave.fleet.session import Session
+from overweave.network.engines.python import will_install_python
+from overweave.network.underlay.addresses import choose_advertise_addresses
+from overweave.network.underlay.tunnel_interface import is_in_overlay
 from overweave.remote.agent import NO_PYTHON, AgentProgram
 from overweave.remote.facts.base.absent import Absent
 from overweave.remote.facts.base.question import ask_all
@@ -100,7 +100,7 @@ def check_shared_gateways(latest: RoutedConfig, wanted: RoutedConfig) -> Iterato
     remaining = wanted.find_shared_gateways()
     for segment, gateway in latest.find_shared_gateways().items():
         if segment in wanted.segments and segment not in remaining:
-            from overweave.networks.declared.host_effects import report_lost_gateway
+            from overweave.deploy.declared.host_effects import report_lost_gateway
 
             yield report_lost_gateway(segment.network, gateway, "a new host gets the block with that address")
 

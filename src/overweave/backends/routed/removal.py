@@ -5,25 +5,25 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from overweave.agent.model.routed_config import PEER_PORT, TUNNEL, VXLAN, RoutedConfig, RoutedMember
+from overweave.checks.proof.proof_record import PROOF_RECORDS
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
 from overweave.core.model import Host
 from overweave.core.not_asked import NAME_ALL_HOSTS
-from overweave.overlay.backend_removal import Removal
-from overweave.overlay.engines.images import forget_deployment
-from overweave.overlay.planning import anchor, network_in_use, pins
-from overweave.overlay.planning.leaving import (
+from overweave.deploy.backend_removal import Removal
+from overweave.fleet.session import Session
+from overweave.network.engines.images import forget_deployment
+from overweave.network.planning import anchor, network_in_use, pins
+from overweave.network.planning.leaving import (
     LEAVE_REASON,
     list_reachable_addresses,
     make_engine_down_refusal,
 )
-from overweave.overlay.planning.network import remove_left_over_probes
-from overweave.overlay.planning.planner import start_engines
-from overweave.overlay.proof.proof_record import PROOF_RECORDS
-from overweave.overlay.session import Session
-from overweave.overlay.underlay.addresses import choose_underlay_addresses
-from overweave.overlay.units.boot_unit import plan_restart_unit_removal
+from overweave.network.planning.network import remove_left_over_probes
+from overweave.network.planning.planner import start_engines
+from overweave.network.underlay.addresses import choose_underlay_addresses
+from overweave.network.units.boot_unit import plan_restart_unit_removal
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live

@@ -20,8 +20,8 @@ from overweave.core.declared_networks import BRIDGE_NAME_OPTION, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, findings_to_refusals
 from overweave.core.model import VXLAN_OVERHEAD
-from overweave.overlay.interface.backend import PerHostNetworks
-from overweave.overlay.underlay.free_subnets import find_free_overlay_subnet
+from overweave.fleet.interface.backend import PerHostNetworks
+from overweave.network.underlay.free_subnets import find_free_overlay_subnet
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import abbreviate_names
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from overweave.agent.model.routed_config import FLANNEL
-from overweave.overlay.interface.control_plane import ControlPlane, Membership
+from overweave.fleet.interface.control_plane import ControlPlane, Membership
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import flannel, slices

@@ -22,15 +22,17 @@ from overweave.agent.model.segments import FLOOD_MAC, Segment
 from overweave.core.command import CommandResult
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.networks.trace import between_hosts
-from overweave.networks.trace.ends import (
+from overweave.fleet.session import Session
+from overweave.remote.facts.docker.containers import ContainerFact
+from overweave.traffic.trace import between_hosts
+from overweave.traffic.trace.ends import (
     HostBridge,
     PathEnd,
     build_link_hop,
     check_link_up,
     get_host_namespace,
 )
-from overweave.networks.trace.model import (
+from overweave.traffic.trace.model import (
     ForbiddenPacket,
     Hop,
     HopKind,
@@ -38,9 +40,7 @@ from overweave.networks.trace.model import (
     SelectingRule,
     TracedNetwork,
 )
-from overweave.networks.trace.tracer import Carrier, Tracer
-from overweave.overlay.session import Session
-from overweave.remote.facts.docker.containers import ContainerFact
+from overweave.traffic.trace.tracer import Carrier, Tracer
 
 from .facts.routed import CONFIG_QUERY, POLICY_QUERY, parse_config_or_none, parse_policy_or_closed
 

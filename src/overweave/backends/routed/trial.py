@@ -14,11 +14,11 @@ from overweave.agent.model.records import load_json_text
 from overweave.agent.model.routed_config import GUARD_TABLE, NAMES_TABLE, POLICY_TABLE
 from overweave.agent.routed import filter_trial as trials
 from overweave.agent.routed.errors import NFT_CRASH, NFT_CRASH_CAUSE, NFT_CRASH_FIX
+from overweave.checks.preflight.kernel import advise_modules
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.printable import to_safe_line
-from overweave.overlay.fleet_networks import list_networks
-from overweave.overlay.preflight.kernel import advise_modules
-from overweave.overlay.session import Session
+from overweave.fleet.networks import list_networks
+from overweave.fleet.session import Session
 from overweave.remote.agent import AgentProgram, bundle_program
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 from overweave.core.findings import Severity
 from overweave.core.model import VXLAN_PORT, Batch
 from overweave.core.names import SWARM_NAME_RULE, is_valid_swarm_name
-from overweave.overlay.driver.backend import OverlayDriverBackend
-from overweave.overlay.interface.traits import Traits, Words
-from overweave.overlay.session import Session
-from overweave.overlay.underlay.free_subnets import choose_free_swarm_pool
+from overweave.fleet.interface.traits import Traits, Words
+from overweave.fleet.session import Session
+from overweave.network.driver.backend import OverlayDriverBackend
+from overweave.network.underlay.free_subnets import choose_free_swarm_pool
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -23,8 +23,8 @@ from . import deploy, endpoints, gather, managers, nodes, status, user_contents
 from .preflight import swarm_nodes
 
 if TYPE_CHECKING:
-    from overweave.overlay.backend_removal import Removal
-    from overweave.overlay.interface.checks import Checks
+    from overweave.deploy.backend_removal import Removal
+    from overweave.fleet.interface.checks import Checks
 
 SWARM_SETTLE_SECONDS = 75.0
 """Engines of a swarm whose gossip has split look for each other once a minute, and try for 10 s (moby,
@@ -109,7 +109,7 @@ class SwarmBackend(OverlayDriverBackend):
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan:
         """Plan the rotation of the swarm's root CA. Refuses if there is no overlay on which to test
         connectivity afterwards."""
-        from overweave.overlay.proof.proof_target import refuse_without_network
+        from overweave.checks.proof.proof_target import refuse_without_network
 
         from .rotate import plan_ca_rotation
 

@@ -6,15 +6,15 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from overweave.core.model import ENCRYPTED
-from overweave.overlay.interface.checks import FIRST, Added, Checks, Needs, Vnis
+from overweave.fleet.interface.checks import FIRST, Added, Checks, Needs, Vnis
 from overweave.remote.facts.between.report import Port
 
 if TYPE_CHECKING:
-    from overweave.overlay.doctor.checks import Check as DoctorCheck
-    from overweave.overlay.doctor.fault import Fault
-    from overweave.overlay.interface.ports import RequiredPort
-    from overweave.overlay.preflight.checks import Check
-    from overweave.overlay.session import Session
+    from overweave.checks.doctor.checks import Check as DoctorCheck
+    from overweave.checks.doctor.fault import Fault
+    from overweave.checks.preflight.checks import Check
+    from overweave.fleet.interface.ports import RequiredPort
+    from overweave.fleet.session import Session
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.live import Live
     from overweave.remote.steps import Plan, Step
@@ -30,7 +30,7 @@ class SwarmChecks(Checks):
 
     def preflight(self) -> Added[Check]:
         """Return the checks that a swarm adds to preflight."""
-        from overweave.overlay.preflight import path_quality, subnet_overlaps
+        from overweave.checks.preflight import path_quality, subnet_overlaps
 
         from .preflight import swarm, swarm_nodes
 
@@ -71,7 +71,7 @@ class SwarmChecks(Checks):
 
     def preflight_in_doctor(self) -> Sequence[Check]:
         """Return the preflight checks that doctor runs as well."""
-        from overweave.overlay.preflight import path_quality, subnet_overlaps
+        from overweave.checks.preflight import path_quality, subnet_overlaps
 
         from .preflight import swarm, swarm_nodes
 
@@ -114,8 +114,8 @@ class SwarmChecks(Checks):
 
 def _make_manager_port_need(port: int) -> RequiredPort:
     """Describe a swarm manager's TCP port as a port that must be open."""
-    from overweave.overlay.driver.data_path import ENGINE_PROCESS_NAMES
-    from overweave.overlay.interface.ports import RequiredPort
+    from overweave.fleet.interface.ports import RequiredPort
+    from overweave.network.driver.data_path import ENGINE_PROCESS_NAMES
 
     return RequiredPort(
         Port("tcp", port), ENGINE_PROCESS_NAMES, "no node joins a swarm without it (swarmkit#1434)"

@@ -13,15 +13,15 @@ from overweave.core.engine_versions import parse_docker_version
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6, join_address_port
 from overweave.core.model import Fleet
-from overweave.overlay.engines.images import provide_images
-from overweave.overlay.planning import anchor
-from overweave.overlay.planning.network import (
+from overweave.network.engines.images import provide_images
+from overweave.network.planning import anchor
+from overweave.network.planning.network import (
     choose_new_underlay_mtu,
     compute_mtu_option,
     remove_left_over_probes,
 )
-from overweave.overlay.planning.phases import make_plan_of
-from overweave.overlay.planning.planner import (
+from overweave.network.planning.phases import make_plan_of
+from overweave.network.planning.planner import (
     Planner,
     create_network,
     record_first_state,
@@ -29,9 +29,9 @@ from overweave.overlay.planning.planner import (
     run_anchors,
     start_engines,
 )
-from overweave.overlay.underlay.addresses import Advertise
-from overweave.overlay.underlay.free_subnets import choose_free_swarm_pool
-from overweave.overlay.units import address_unit, boot_unit
+from overweave.network.underlay.addresses import Advertise
+from overweave.network.underlay.free_subnets import choose_free_swarm_pool
+from overweave.network.units import address_unit, boot_unit
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import Node, SwarmMembership

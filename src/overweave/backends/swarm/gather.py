@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 
+from overweave.checks.gather import gather_facts, poll_until_complete
 from overweave.core.errors import EngineError, Refused
 from overweave.core.protocols import Activity
 from overweave.core.waiting import holds_within
-from overweave.overlay.gather import gather_facts, poll_until_complete
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm import contents as swarm_contents

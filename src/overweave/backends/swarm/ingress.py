@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from overweave.core.findings import Finding, error
-from overweave.overlay.engines.restarts import make_restart_step
+from overweave.network.engines.restarts import make_restart_step
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import READY
 from overweave.remote.steps import Stage

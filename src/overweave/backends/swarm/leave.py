@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from functools import cached_property
 
+from overweave.checks.proof.proof_record import PROOF_RECORDS
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ANCHOR_LABEL
-from overweave.overlay.engines.images import forget_deployment
-from overweave.overlay.planning import fence
-from overweave.overlay.planning.leaving import (
+from overweave.network.engines.images import forget_deployment
+from overweave.network.planning import fence
+from overweave.network.planning.leaving import (
     LEAVE_REASON,
     check_no_attached_containers,
     list_user_attachments,
     make_engine_down_refusal,
     remove_own_containers,
 )
-from overweave.overlay.planning.network import remove_gateway_bridge
-from overweave.overlay.planning.phases import make_plan_of
-from overweave.overlay.proof.proof_record import PROOF_RECORDS
-from overweave.overlay.units import address_unit, boot_unit
+from overweave.network.planning.network import remove_gateway_bridge
+from overweave.network.planning.phases import make_plan_of
+from overweave.network.units import address_unit, boot_unit
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.docker.engine import SWARM_TASK_LABEL
 from overweave.remote.facts.host import HostFacts

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
+from overweave.checks.gather import gather_facts
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.errors import raise_refusals
 from overweave.core.findings import Finding, error, findings_to_refusals, warning
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.core.protocols import Activity
 from overweave.core.waiting import holds_within
-from overweave.overlay import changes
-from overweave.overlay.engines import restarts
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.planning.leaving import list_reachable_addresses
-from overweave.overlay.planning.roles import choose_server_count, require_host_in_fleet
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
+from overweave.deploy import changes
+from overweave.fleet.session import Session
+from overweave.network.engines import restarts
+from overweave.network.planning.leaving import list_reachable_addresses
+from overweave.network.planning.roles import choose_server_count, require_host_in_fleet
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm import nodes as swarm

@@ -11,7 +11,7 @@ from overweave.core.errors import Refused
 from overweave.core.findings import Finding, warning
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.overlay.planning.roles import choose_server_count, pick_hosts_across_zones
+from overweave.network.planning.roles import choose_server_count, pick_hosts_across_zones
 from overweave.remote.facts.docker.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

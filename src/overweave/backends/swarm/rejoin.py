@@ -13,14 +13,14 @@ from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.ip import join_address_port
 from overweave.core.model import ANCHOR_LABEL
-from overweave.overlay.engines.images import provide_images
-from overweave.overlay.fleet_networks import focus_on_network, list_networks
-from overweave.overlay.planning import anchor
-from overweave.overlay.planning.phases import make_plan_of
-from overweave.overlay.tunnel.move import plan_tunnel_route_update
-from overweave.overlay.tunnel.phases import plan_tunnel_install
-from overweave.overlay.underlay.addresses import choose_advertise_addresses
-from overweave.overlay.units import address_unit, boot_unit
+from overweave.fleet.networks import focus_on_network, list_networks
+from overweave.network.engines.images import provide_images
+from overweave.network.planning import anchor
+from overweave.network.planning.phases import make_plan_of
+from overweave.network.tunnel.move import plan_tunnel_route_update
+from overweave.network.tunnel.phases import plan_tunnel_install
+from overweave.network.underlay.addresses import choose_advertise_addresses
+from overweave.network.units import address_unit, boot_unit
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

@@ -6,18 +6,18 @@ import contextlib
 from collections.abc import Callable
 from dataclasses import replace
 
+from overweave.checks.gather import gather_facts
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.errors import EngineError, Refused, raise_refusals
 from overweave.core.model import Fleet, Host
 from overweave.core.protocols import Activity
 from overweave.core.waiting import holds_within
-from overweave.overlay import changes
-from overweave.overlay.backend_removal import Dead, Removal
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.planning import network_in_use
-from overweave.overlay.planning.fence import plan_fence
-from overweave.overlay.planning.planner import start_engines
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
+from overweave.deploy import changes
+from overweave.deploy.backend_removal import Dead, Removal
+from overweave.fleet.session import Session
+from overweave.network.planning import network_in_use
+from overweave.network.planning.fence import plan_fence
+from overweave.network.planning.planner import start_engines
 from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live

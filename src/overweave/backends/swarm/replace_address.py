@@ -5,21 +5,21 @@ from __future__ import annotations
 from dataclasses import replace
 from shlex import quote
 
+from overweave.checks.gather import gather_facts
+from overweave.checks.gather_details import gather_details
+from overweave.checks.preflight import firewall, paths, tunnel
 from overweave.core.errors import OverweaveError, Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
 from overweave.core.waiting import holds_within
-from overweave.overlay import changes
-from overweave.overlay.firewall.plans import plan_firewall_closing, plan_firewall_opening
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.gather_details import gather_details
-from overweave.overlay.guard.plans import plan_guard
-from overweave.overlay.open_firewalls import open_firewalls_first
-from overweave.overlay.preflight import firewall, paths, tunnel
-from overweave.overlay.session import Session
-from overweave.overlay.tunnel.default import needs_default_tunnel, plan_decline_records
-from overweave.overlay.underlay.members import find_member_addresses
-from overweave.overlay.underlay.public_paths import select_public_addresses
-from overweave.overlay.units import monitor
+from overweave.deploy import changes
+from overweave.deploy.open_firewalls import open_firewalls_first
+from overweave.fleet.session import Session
+from overweave.network.firewall.plans import plan_firewall_closing, plan_firewall_opening
+from overweave.network.guard.plans import plan_guard
+from overweave.network.tunnel.default import needs_default_tunnel, plan_decline_records
+from overweave.network.underlay.members import find_member_addresses
+from overweave.network.underlay.public_paths import select_public_addresses
+from overweave.network.units import monitor
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed import boot_unit
 from overweave.remote.steps import Plan

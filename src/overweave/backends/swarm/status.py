@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from overweave.core.printable import to_safe_line
-from overweave.overlay.fleet_networks import focus_on_network, list_networks
-from overweave.overlay.interface.control_plane import ControlPlane, Membership
-from overweave.overlay.underlay.addresses import collect_fleet_addresses
+from overweave.fleet.interface.control_plane import ControlPlane, Membership
+from overweave.fleet.networks import focus_on_network, list_networks
+from overweave.network.underlay.addresses import collect_fleet_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, READY, Node

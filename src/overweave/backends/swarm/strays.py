@@ -6,7 +6,7 @@ from enum import Enum
 
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
-from overweave.overlay.planning import anchor
+from overweave.network.planning import anchor
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts

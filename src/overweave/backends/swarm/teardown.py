@@ -7,11 +7,11 @@ from functools import cached_property
 
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.overlay.planning import fence
-from overweave.overlay.planning.network import remove_anchors, remove_gateway_bridge, remove_left_over_probes
-from overweave.overlay.planning.phases import make_plan_of
-from overweave.overlay.planning.planner import remove_images_and_records
-from overweave.overlay.units import address_unit, boot_unit
+from overweave.network.planning import fence
+from overweave.network.planning.network import remove_anchors, remove_gateway_bridge, remove_left_over_probes
+from overweave.network.planning.phases import make_plan_of
+from overweave.network.planning.planner import remove_images_and_records
+from overweave.network.units import address_unit, boot_unit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import LeaveSwarm, Plan, RemoveNetwork, RemoveNode, Stage, Step, make_plan
 

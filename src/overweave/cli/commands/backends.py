@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from overweave.backends import choice
 from overweave.backends.choice import FleetBackendSupport
+from overweave.checks.gather import gather_facts
+from overweave.checks.preflight import advisories
+from overweave.checks.preflight.engine import SWARM_BLOCKING_SETTINGS
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import READING, Options
 from overweave.cli.execution.runner import start_run
 from overweave.cli.report import data, text
 from overweave.core.errors import Refused
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.preflight import advisories
-from overweave.overlay.preflight.engine import SWARM_BLOCKING_SETTINGS
 
 
 @cluster_task(section=Section.INSPECT, read_only=True)

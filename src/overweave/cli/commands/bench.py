@@ -10,9 +10,9 @@ from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.report import bench_data, bench_text, data
 from overweave.core.errors import UsageError
 from overweave.operations.tuning import Tune, Untune
-from overweave.overlay.bench.figures import Benchmark
-from overweave.overlay.bench.measure import BenchOptions
-from overweave.overlay.bench.run import Bench
+from overweave.traffic.bench.figures import Benchmark
+from overweave.traffic.bench.measure import BenchOptions
+from overweave.traffic.bench.run import Bench
 
 
 @cluster_task(

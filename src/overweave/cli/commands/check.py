@@ -11,6 +11,9 @@ from datetime import UTC, datetime
 from invoke.exceptions import Exit
 from rich.console import Group
 
+from overweave.checks.check.run import run_check
+from overweave.checks.check.verdict import CheckVerdict
+from overweave.checks.proof.matrix import Matrix
 from overweave.cli.execution import messages, output_files
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import CHECKING_NETWORK, PROOF_REPORT_HELP, Options, exit_unless
@@ -21,9 +24,6 @@ from overweave.cli.report.site_addresses import render_addresses
 from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Finding, warning
 from overweave.core.not_asked import UnreachableHosts
-from overweave.overlay.check.run import run_check
-from overweave.overlay.check.verdict import CheckVerdict
-from overweave.overlay.proof.matrix import Matrix
 from overweave.projects.check.placements import add_cut_off_losses, check_with_visits
 
 CHECK_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
@@ -74,7 +74,7 @@ def _compare_compose_files(run: TaskRun, files: list[str] | None) -> list[Findin
     """Return how the Compose files of the inventory and of --compose differ from the deployed networks."""
     if not files and not run.session.fleet.compose:
         return []
-    from overweave.networks.declared.project_drift import compare_projects
+    from overweave.deploy.declared.project_drift import compare_projects
 
     try:
         return run.gather(compare_projects, run.read_projects(files))

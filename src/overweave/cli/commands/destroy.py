@@ -22,11 +22,11 @@ from overweave.core.errors import OverweaveError, Unreachable, UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import find_unresponsive_hosts
 from overweave.core.wording import join_first_items, split_comma_list
-from overweave.hosts import destroy
+from overweave.deploy.declared.plan import strip_listed_networks
 from overweave.inventory.hosts_option import parse_host
-from overweave.networks.declared.plan import strip_listed_networks
 from overweave.operations.destroy import DestroyOverlay
 from overweave.operations.model import Proposal
+from overweave.operations.teardown import format_dead_hosts_hint
 from overweave.remote.facts.fleet import FleetFacts
 
 DESTROY_OPTIONS = HOSTS.plus("wait_lock", "network", "yes", "dry_run", "json")
@@ -115,7 +115,7 @@ def _suggest_dead_option(wanted: Fleet, dead: Sequence[str], inventory: str | No
         if reachable and len(reachable) < len(wanted.names):
             e.also = [
                 *(line for line in e.also if not line.startswith("->")),
-                destroy.format_dead_hosts_hint(wanted.network.name, [*dead, *unreachable], reachable),
+                format_dead_hosts_hint(wanted.network.name, [*dead, *unreachable], reachable),
             ]
         if inventory:
             # Another inventory may have other machines of these names.

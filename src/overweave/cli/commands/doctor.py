@@ -13,6 +13,12 @@ from rich.text import Text
 
 from overweave.backends.cluster_store.doctor.repair import group_lost_host_steps
 from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
+from overweave.checks.doctor import examine
+from overweave.checks.doctor.endpoints import RETURNING_HOST_HINT
+from overweave.checks.doctor.fault import Checkup
+from overweave.checks.doctor.plan import list_unfixable_errors
+from overweave.checks.doctor.repair import RepairOutcome
+from overweave.checks.doctor.silent import add_silent_host_faults
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import CHANGING_NETWORK, CHECKING_NETWORK, Options, exit_unless
@@ -25,12 +31,6 @@ from overweave.core.not_asked import UnreachableHosts
 from overweave.core.wording import format_count, split_comma_list
 from overweave.operations.model import Proposal
 from overweave.operations.repair import Diagnosis, Repair
-from overweave.overlay.doctor import examine
-from overweave.overlay.doctor.endpoints import RETURNING_HOST_HINT
-from overweave.overlay.doctor.fault import Checkup
-from overweave.overlay.doctor.plan import list_unfixable_errors
-from overweave.overlay.doctor.repair import RepairOutcome
-from overweave.overlay.doctor.silent import add_silent_host_faults
 from overweave.projects.check.placements import add_address_faults, add_service_faults
 
 

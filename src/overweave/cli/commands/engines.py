@@ -8,6 +8,7 @@ from functools import partial
 from invoke.exceptions import Exit
 from rich.console import Group
 
+from overweave.checks.proof.matrix import Matrix
 from overweave.cli.execution.executor import FleetContext
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import EXIT_NOT_PROVEN, make_runbook_options
@@ -15,10 +16,9 @@ from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.session import Progress, confirm
 from overweave.cli.report import data, plan_text, text
 from overweave.cli.report.serialise import build_json_report
+from overweave.fleet.session import Session
 from overweave.operations.engines import RestartEngines, Turns, UpgradeEngines, describe_turn
 from overweave.operations.model import Outcome
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
 from overweave.projects.daily.downtime import survey_answering_projects
 from overweave.remote.steps import Plan
 

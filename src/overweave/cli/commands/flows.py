@@ -12,7 +12,7 @@ from overweave.cli.report import not_asked
 from overweave.cli.report.networks import flows as report
 from overweave.core.errors import UsageError
 from overweave.core.not_asked import UnreachableHosts
-from overweave.networks.flows.gather import watch_flows
+from overweave.traffic.flows.gather import watch_flows
 
 FLOWS_OPTIONS = READING.plus("network")
 MAX_WATCH_SECONDS = 7 * 24 * 3600

@@ -15,8 +15,8 @@ from overweave.cli.execution.options import READING, Options
 from overweave.cli.execution.runner import start_run
 from overweave.cli.report import terminal
 from overweave.cli.report.networks import forward_data
-from overweave.networks.forward.serve import Forwarder, PortForward, listen_on_loopback
-from overweave.networks.forward.target import parse_target
+from overweave.traffic.forward.serve import Forwarder, PortForward, listen_on_loopback
+from overweave.traffic.forward.target import parse_target
 
 FORWARD_OPTIONS = READING.plus("network")
 

@@ -51,8 +51,8 @@ def init(
     Example: overweave init -H host1,host2
     """
     # Imported late: the other tasks here contact no host.
+    from overweave.checks.gather import gather_facts
     from overweave.cli.report import new_inventory
-    from overweave.overlay.gather import gather_facts
 
     shown = dry_run or to == output_files.STDOUT
     path = Path(to)

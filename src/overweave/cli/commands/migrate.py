@@ -16,10 +16,10 @@ from overweave.cli.execution.session import Progress
 from overweave.cli.report import migration, text
 from overweave.core.errors import UsageError
 from overweave.core.model import CONSUL, SWARM
-from overweave.hosts.migrate.run import Migration
-from overweave.operations.migrate import FinishMigration, Migrate
+from overweave.fleet.session import Session
+from overweave.operations.migrate.operation import FinishMigration, Migrate
+from overweave.operations.migrate.run import Migration
 from overweave.operations.model import Proposal
-from overweave.overlay.session import Session
 
 from .overlay import end_with
 

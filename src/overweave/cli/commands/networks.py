@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from invoke.exceptions import Exit
 from rich.console import Group
 
+from overweave.checks.gather import gather_facts
 from overweave.cli.execution import output_files
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import CHANGING, READING, Options, exit_unless
@@ -18,10 +19,9 @@ from overweave.cli.report import text
 from overweave.cli.report.networks.compose import projects_to_json
 from overweave.core.compose import ComposeProject
 from overweave.core.errors import Refused, UsageError
-from overweave.networks.declared.plan import Reconciliation
-from overweave.networks.declared.selection import NetworkSelection
-from overweave.overlay.fleet_networks import find_fleet_networks
-from overweave.overlay.gather import gather_facts
+from overweave.deploy.declared.plan import Reconciliation
+from overweave.deploy.declared.selection import NetworkSelection
+from overweave.fleet.networks import find_fleet_networks
 
 if TYPE_CHECKING:
     from overweave.operations.model import Outcome, Proposal
@@ -107,7 +107,7 @@ def apply_networks(
 
 def _conclude_proposal(run: TaskRun, proposal: Proposal[Reconciliation]) -> None:
     """Print a proposal's warnings. Raises `Exit` if the report of a dry run has named refusals."""
-    from overweave.networks.declared.run import show_warnings
+    from overweave.deploy.declared.run import show_warnings
 
     show_warnings(run.session, proposal.details, proposal.findings)
     if proposal.refusal:
@@ -182,7 +182,7 @@ def networks(c: FleetContext, options: Options = READING, network: str = "", tre
     Example: overweave networks -H host1,host2 --tree
     """
     from overweave.cli.report.networks import networks_data, networks_text
-    from overweave.networks import overview
+    from overweave.traffic.networks import overview
 
     with start_run(c, options, skip_unreachable=True) as run:
         listing = run.gather(overview.list_networks, network=network, devices=tree or bool(options.json))

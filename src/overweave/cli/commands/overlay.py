@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any
 from invoke.exceptions import Exit
 from rich.console import Group, RenderableType
 
+from overweave.checks.proof.choice import DEFAULT_CHECK_TIMEOUT, select_checks
+from overweave.checks.proof.matrix import Matrix
 from overweave.cli.execution import fleet, output_files
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import (
@@ -32,14 +34,12 @@ from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Severity
 from overweave.core.model import Batch
 from overweave.core.not_asked import UnreachableHosts, format_not_asked
-from overweave.overlay.proof.choice import DEFAULT_CHECK_TIMEOUT, select_checks
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 
 if TYPE_CHECKING:
-    from overweave.hosts.deployment import FleetDeployment
+    from overweave.deploy.all_networks import FleetDeployment
+    from overweave.deploy.run import PlannedDeployment
     from overweave.operations.model import Outcome, Proposal
-    from overweave.overlay.deploy import PlannedDeployment
     from overweave.remote.steps import Plan
 
 
@@ -146,8 +146,8 @@ def deployment_plan_to_json(
     proposal: Proposal[PlannedDeployment], projects: tuple[ComposeProject, ...] = ()
 ) -> dict[str, Any]:
     """Return the JSON report of a deployment's dry run, or that of the preflight which refuses it."""
+    from overweave.checks.preflight.underlay_choices import collect_underlay_choices
     from overweave.cli.report import data
-    from overweave.overlay.preflight.underlay_choices import collect_underlay_choices
 
     checked = proposal.details.checked
     if proposal.refusal:
@@ -181,7 +181,7 @@ def _report_deployment(
 
 def _report_setup(run: TaskRun) -> None:
     """Say what the backend has added to Docker."""
-    from overweave.overlay.interface.lookup import describe_control_plane
+    from overweave.fleet.interface.lookup import describe_control_plane
 
     if setup := describe_control_plane(run.session.found).setup:
         run.progress("", setup)
@@ -279,14 +279,14 @@ def preflight(c: FleetContext, options: Options = PLAN_OPTIONS, compose: list[st
     Example: overweave preflight -H host1,host2
     """
     with start_run(c, options, skip_unreachable=True) as run:
+        from overweave.checks.doctor.silent import report_silent_hosts
+        from overweave.checks.preflight.underlay_choices import collect_underlay_choices
         from overweave.cli.report import data, findings_text
-        from overweave.overlay import deploy
-        from overweave.overlay.doctor.silent import report_silent_hosts
-        from overweave.overlay.layers import fold_effects
-        from overweave.overlay.preflight.underlay_choices import collect_underlay_choices
+        from overweave.deploy.run import run_preflight
+        from overweave.fleet.layers import fold_effects
 
         projects = run.read_projects(compose)
-        result, facts = run.gather(deploy.run_preflight, replace_network=options.replace_network)
+        result, facts = run.gather(run_preflight, replace_network=options.replace_network)
         if projects:
             from overweave.projects.hosts.compose_program import check_builders, check_compose, gather_compose
 
@@ -333,8 +333,8 @@ def validate_overlay(
     Example: overweave validate-overlay -H host1,host2 --check 'dns|icmp'
     """
     # Imported late: a deployment with nothing to do would wait for them.
-    from overweave.networks.declared import probe_proofs
-    from overweave.overlay.validate import validate
+    from overweave.checks.validate import validate
+    from overweave.deploy.declared import probe_proofs
 
     def prove_network(session: Session) -> Matrix:
         """Run the selected connectivity checks on the network, which may be an overlay or a declared macvlan

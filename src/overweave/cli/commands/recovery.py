@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from invoke.exceptions import Exit
 
+from overweave.checks.proof.matrix import Matrix
 from overweave.cli.execution.options import EXIT_NOT_PROVEN
 from overweave.cli.execution.runner import TaskRun
 from overweave.cli.report import data, text
-from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.steps import Plan
 
 

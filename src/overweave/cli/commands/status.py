@@ -9,6 +9,9 @@ from rich.console import Group
 
 from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.gather import gather_for_consul
+from overweave.checks.gather import await_engines, gather_facts
+from overweave.checks.status import summarize
+from overweave.checks.traffic_stops import describe_stops, find_traffic_stops
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import HOSTS, READING, READING_NETWORK, Options, exit_unless
 from overweave.cli.execution.runner import start_run
@@ -20,11 +23,8 @@ from overweave.core.findings import Severity
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.parallel import run_parallel
 from overweave.core.wording import format_count
-from overweave.overlay.gather import await_engines, gather_facts
-from overweave.overlay.network_gaps import describe_network_outages
-from overweave.overlay.session import Session
-from overweave.overlay.status import summarize
-from overweave.overlay.traffic_stops import describe_stops, find_traffic_stops
+from overweave.fleet.network_gaps import describe_network_outages
+from overweave.fleet.session import Session
 from overweave.projects.check.placements import check_placements, drop_accepted
 from overweave.remote.facts.system import audit_log
 

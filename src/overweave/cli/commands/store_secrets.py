@@ -20,9 +20,9 @@ from overweave.cli.report import data
 from overweave.core.command import Secret
 from overweave.core.errors import Refused, UsageError
 from overweave.core.files import write_atomically
+from overweave.deploy.run import PlannedDeployment
 from overweave.operations.model import Details, Operation, Proposal
 from overweave.operations.secrets import RotateAgentKeys, RotateCertificates, RotateGossipKey
-from overweave.overlay.deploy import PlannedDeployment
 
 from .overlay import conclude_change, deployment_plan_to_json, render_deployment
 

@@ -7,11 +7,11 @@ from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import READING, Options, exit_unless
 from overweave.cli.execution.runner import start_run
 from overweave.cli.report.trace import trace_data, trace_svg, trace_text
-from overweave.networks.trace import run
-from overweave.networks.trace.lower_layers import add_root_cause
-from overweave.networks.trace.model import Trace
-from overweave.networks.trace.port import parse_port
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
+from overweave.traffic.trace import run
+from overweave.traffic.trace.lower_layers import add_root_cause
+from overweave.traffic.trace.model import Trace
+from overweave.traffic.trace.port import parse_port
 
 TRACE_OPTIONS = READING.plus("svg")
 

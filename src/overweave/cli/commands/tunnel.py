@@ -13,7 +13,7 @@ from overweave.cli.execution.options import CHANGING_NETWORK, ROTATING, Options
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.report import data
 from overweave.cli.report.serialise import JsonObject
-from overweave.hosts.leave_tunnel import TunnelExit, describe_new_addresses, list_hosts_to_readdress
+from overweave.operations.leave_tunnel import TunnelExit, describe_new_addresses, list_hosts_to_readdress
 from overweave.operations.model import Proposal
 from overweave.operations.secrets import RotateTunnelKeys
 from overweave.operations.tunnel import LeaveTunnel

@@ -43,7 +43,7 @@ LATER_MODULES = (
     "overweave.cli.report.check.check_data",
     "overweave.cli.report.check.check_text",
     "overweave.cli.report.projects",
-    "overweave.networks.declared.run",
+    "overweave.deploy.declared.run",
     "overweave.projects.change.run",
     "overweave.projects.check.addresses",
     "overweave.projects.check.services",

@@ -17,6 +17,8 @@ from rich.console import Console, Group
 from rich.live import Live
 from rich.text import Text
 
+from overweave.checks.watch.board import Event
+from overweave.checks.watch.follow import FleetWatcher
 from overweave.cli.execution import output_files
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.keyboard import capture_keys
@@ -27,9 +29,7 @@ from overweave.cli.report import terminal
 from overweave.cli.report.watch import watch_data, watch_text
 from overweave.core.errors import UsageError
 from overweave.core.protocols import Activity
-from overweave.overlay.session import connect
-from overweave.overlay.watch.board import Event
-from overweave.overlay.watch.follow import FleetWatcher
+from overweave.fleet.session import connect
 
 TICK_SECONDS = 0.5
 SECONDS_PER_UNIT = {"s": 1, "m": 60, "h": 3600, "d": 86400}

@@ -5,15 +5,15 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
+from overweave.checks.gather import await_engines
 from overweave.core.command import query
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
 from overweave.core.model import Host
 from overweave.core.parallel import CancelFlag
 from overweave.core.protocols import Activity
 from overweave.core.waiting import SystemClock, wait_until
+from overweave.fleet.session import connect
 from overweave.operations.maintenance import Reboot, Recovery
-from overweave.overlay.gather import await_engines
-from overweave.overlay.session import connect
 from overweave.projects.backups import check
 from overweave.projects.daily.console import run_in_container
 from overweave.projects.daily.downtime import survey_answering_projects

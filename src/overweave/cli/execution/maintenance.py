@@ -10,12 +10,12 @@ from dataclasses import replace
 from functools import partial
 from shlex import join, quote
 
+from overweave.checks.check.run import run_check
 from overweave.cli.commands.check import check
 from overweave.core.errors import FleetError, Interrupted, OverweaveError, Refused
 from overweave.core.protocols import Activity
 from overweave.core.wording import split_comma_list
 from overweave.operations.maintenance import PatchHost, RecoverServices, Recovery
-from overweave.overlay.check.run import run_check
 from overweave.projects.change.answers import find_host_name
 from overweave.projects.check.placements import check_placements
 from overweave.projects.daily.downtime import order_sick_first, survey_answering_projects

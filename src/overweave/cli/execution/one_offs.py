@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
+from overweave.fleet.session import Session
 from overweave.inventory.compose.read import read_project_name
-from overweave.overlay.session import Session
 from overweave.projects.change.model import Checkout
 from overweave.projects.change.one_offs import RunRequest, for_run
 from overweave.projects.daily.one_offs import OneOff

@@ -12,10 +12,10 @@ from rich.text import Text
 
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
+from overweave.fleet.session import Session
 from overweave.operations.model import Details, Operation, Outcome, Proposal, Result
 from overweave.operations.questions import Effect, Question
 from overweave.operations.run import run_operation
-from overweave.overlay.session import Session
 from overweave.remote.steps import Plan
 
 from .runner import TaskRun

@@ -8,8 +8,8 @@ from enum import Enum
 
 from invoke.exceptions import Exit
 
+from overweave.checks.proof.choice import ALL_CHECK_NAMES, DEFAULT_CHECK_TIMEOUT
 from overweave.core.frozen import frozen
-from overweave.overlay.proof.choice import ALL_CHECK_NAMES, DEFAULT_CHECK_TIMEOUT
 
 EXIT_NOT_PROVEN = 1
 """Exit code if the work was done, and its result is a failure."""

@@ -17,13 +17,13 @@ from typing import Any
 from rich.console import Group
 from rich.text import Text
 
+from overweave.checks.proof.matrix import Matrix
 from overweave.cli.report import not_asked, terminal
 from overweave.core.errors import UsageError
 from overweave.core.files import check_file_writable, write_atomically
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.core.not_asked import UnreachableHosts
-from overweave.overlay.proof.matrix import Matrix
 
 from .options import RUNBOOK_RECORD, TO_RUNBOOK
 

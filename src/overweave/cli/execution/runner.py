@@ -21,8 +21,8 @@ from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.parallel import ParallelResults
 from overweave.core.protocols import Activity
+from overweave.fleet.session import Session
 from overweave.inventory.hosts_option import parse_host
-from overweave.overlay.session import Session
 
 from . import fleet, output_files
 from .executor import FleetContext
@@ -73,13 +73,13 @@ class TaskRun:
         """Read the inventory's Compose projects, and those of the ``files`` that --compose names."""
         if not (files or self.session.fleet.compose):
             return ()
-        from overweave.inventory.compose.read import read_projects
-        from overweave.networks.declared.substitutes import (
+        from overweave.checks.gather import gather_facts
+        from overweave.deploy.declared.substitutes import (
             find_used_substitutes,
             list_substitutes,
             rename_networks,
         )
-        from overweave.overlay.gather import gather_facts
+        from overweave.inventory.compose.read import read_projects
 
         from .projects import Selection, describe_separate_projects, list_all_sources
 
@@ -96,7 +96,7 @@ class TaskRun:
 
     def note_projects(self, projects: tuple[ComposeProject, ...]) -> None:
         """Let ``backend: auto`` know what the projects of `up` need."""
-        from overweave.networks.declared.substitutes import spare_backend_choice
+        from overweave.deploy.declared.substitutes import spare_backend_choice
 
         self._note_routed_feature(map(spare_backend_choice, projects))
 
@@ -197,8 +197,8 @@ def start_run(
 
 def _skip_unreachable(session: Session) -> UnreachableHosts:
     """Leave out the hosts that don't answer. Raises `Refused` if the backend needs them."""
-    from overweave.overlay.gather import gather_facts
-    from overweave.overlay.interface.lookup import backend_of
+    from overweave.checks.gather import gather_facts
+    from overweave.fleet.interface.lookup import backend_of
 
     if session.not_asked:
         # These show that a host is up. An unknown name does not: a stopped cloud machine loses its DNS entry.
@@ -240,6 +240,6 @@ def find_fleet_host(c: FleetContext, options: Options, name: str) -> tuple[Fleet
 def find_backend(c: FleetContext, inventory: str | None = None) -> str:
     """Return the name of the backend that the hosts use."""
     with open_session(c, inventory) as session:
-        from overweave.overlay.gather import gather_facts
+        from overweave.checks.gather import gather_facts
 
         return gather_facts(session).fleet.backend

@@ -44,7 +44,7 @@ from .run_log import open_run_log
 
 if TYPE_CHECKING:
     # Tasks that contact no host, and those that refuse to start, need not wait for these.
-    from overweave.overlay.session import Session
+    from overweave.fleet.session import Session
     from overweave.remote.audit import Run
 
 ALIVE_CHECK_SECONDS = 4
@@ -80,8 +80,8 @@ def open_session(
     - ``dry_run``: refuse to apply any plan.
     - ``changes``: options that override the inventory's settings, as in `load_fleet`.
     """
-    from overweave.overlay.engines.needs import guard_engine_needs
-    from overweave.overlay.session import connect
+    from overweave.fleet.session import connect
+    from overweave.network.engines.needs import guard_engine_needs
 
     # Runbooks for earlier versions have other names for these two.
     read_only = changes.pop("only_looks", read_only)
@@ -260,7 +260,7 @@ def refuse_if_alive(c: FleetContext, wanted: Fleet, host: Host, progress: Progre
 
     Such a host should be cleaned up: treating it as dead would leave everything installed on it.
     """
-    from overweave.overlay.session import connect
+    from overweave.fleet.session import connect
 
     progress(host.name, "checking whether it answers over ssh")
     config: fabric.Config = c.config.clone()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from overweave.overlay.bench.figures import (
+from overweave.traffic.bench.figures import (
     MANY_STREAMS,
     MEASURES,
     ONE_STREAM,
@@ -15,7 +15,7 @@ from overweave.overlay.bench.figures import (
     RoundTripStats,
     Throughput,
 )
-from overweave.overlay.bench.trials import RateComparison, Trial
+from overweave.traffic.bench.trials import RateComparison, Trial
 
 from .serialise import JsonObject, build_json_report, pick_attributes, to_json_value
 

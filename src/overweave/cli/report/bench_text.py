@@ -12,7 +12,7 @@ from rich.text import Text
 
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count, join_first_items
-from overweave.overlay.bench.figures import (
+from overweave.traffic.bench.figures import (
     DATAGRAMS,
     MANY_STREAMS,
     MEASURES,
@@ -28,7 +28,7 @@ from overweave.overlay.bench.figures import (
     SpeedLimit,
     Throughput,
 )
-from overweave.overlay.bench.trials import Trial
+from overweave.traffic.bench.trials import Trial
 
 from .terminal import apply_hanging_indent, create_plain_table
 from .truncation import format_host_names, render_omitted_count, split_worst_first

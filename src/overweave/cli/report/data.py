@@ -8,12 +8,12 @@ from dataclasses import replace
 from overweave.backends.choice import FleetBackendSupport
 from overweave.backends.cluster_store.steps.store_keys import PutKeys
 from overweave.backends.routed.steps.policy import SetPolicy
+from overweave.checks.doctor.fault import Checkup, Fault
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import Cause, Matrix, PairResult
+from overweave.checks.status import State
 from overweave.core.findings import Finding, Preflight
-from overweave.overlay.doctor.fault import Checkup, Fault
-from overweave.overlay.layers import get_check_layer
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import Cause, Matrix, PairResult
-from overweave.overlay.status import State
+from overweave.fleet.layers import get_check_layer
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.system.audit_log import AuditEntry, AuditLog
 from overweave.remote.steps import Plan, Stage, Step, WriteFile

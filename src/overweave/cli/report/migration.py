@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.findings import Finding
-from overweave.hosts.migrate.turn import MigrationTurn
-from overweave.overlay.proof.matrix import Matrix
+from overweave.operations.migrate.turn import MigrationTurn
 from overweave.remote.steps import Plan
 
 from . import data, findings_text, plan_text

@@ -31,7 +31,7 @@ from overweave.core.model import (
 )
 from overweave.core.printable import to_safe_line
 from overweave.inventory.yaml_text import drop_comments
-from overweave.overlay.underlay.addresses import Advertise, choose_underlay_addresses
+from overweave.network.underlay.addresses import Advertise, choose_underlay_addresses
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 

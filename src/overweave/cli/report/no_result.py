@@ -11,14 +11,14 @@ from datetime import datetime
 from html import escape
 from typing import Any
 
+from overweave.checks.check.verdict import CheckVerdict
+from overweave.checks.probing.check_probes import ProbeOutcome
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.findings import error
 from overweave.core.frozen import frozen
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.printable import to_safe_line, to_safe_text
 from overweave.core.render import render_template_text
-from overweave.overlay.check.verdict import CheckVerdict
-from overweave.overlay.probing.check_probes import ProbeOutcome
-from overweave.overlay.proof.matrix import Matrix
 
 from . import data, not_asked, svg
 from .check import check_data, check_metrics

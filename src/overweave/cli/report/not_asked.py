@@ -9,9 +9,9 @@ from typing import Any
 from rich.console import RenderableType
 from rich.text import Text
 
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.printable import to_safe_line
-from overweave.overlay.proof.matrix import Matrix
 
 from .terminal import HangingLine
 

@@ -8,7 +8,7 @@ from rich.text import Text
 
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import join_first_items
-from overweave.hosts.projects import list_data, list_services
+from overweave.deploy.project_losses import list_data, list_services
 from overweave.remote.facts.fleet import FleetFacts
 
 from .serialise import JsonObject

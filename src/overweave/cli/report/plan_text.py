@@ -13,7 +13,7 @@ from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.core.grouping import group_by_key
 from overweave.core.model import IDLE_PREFIXES
 from overweave.core.wording import format_count, join_first_items
-from overweave.overlay.engines.restarts import describe_deleted
+from overweave.network.engines.restarts import describe_deleted
 from overweave.remote.steps import Plan, Step, WriteFile
 from overweave.remote.steps.endpoints import DetachContainer
 from overweave.remote.steps.packages import list_docker_install_hosts

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from overweave.core.wording import format_count
+from overweave.network.engines.restarts import describe_deleted
 from overweave.operations.questions import Effect, Question
-from overweave.overlay.engines.restarts import describe_deleted
 
 from . import cuts
 from .truncation import MAX_REMINDER_LENGTH, summarize_containers

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from rich.console import RenderableType
 from rich.text import Text
 
+from overweave.checks.status import State
 from overweave.core.grouping import group_by_key
 from overweave.core.not_asked import UnreachableHosts, format_not_asked
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
-from overweave.overlay.status import State
 
 from . import not_asked
 from .terminal import HangingLine

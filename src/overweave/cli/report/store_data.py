@@ -9,8 +9,8 @@ from overweave.backends.cluster_store.backup.restore import RestoreResult
 from overweave.backends.cluster_store.facts.backups import StoredBackup
 from overweave.backends.cluster_store.servers.run import Planned
 from overweave.backends.cluster_store.store_status import StoreState
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.findings import Finding
-from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.steps import Plan
 
 from . import data

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.model import CONSUL, ETCD, ROUTED, SWARM
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
-from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.audit import BEGIN, BROKEN_OFF, OK, STEP, format_timestamp
 
 from .findings_text import render_findings
@@ -29,7 +29,7 @@ from .truncation import (
 
 if TYPE_CHECKING:
     from overweave.backends.choice import FleetBackendSupport
-    from overweave.overlay.status import State
+    from overweave.checks.status import State
     from overweave.remote.facts.system.audit_log import AuditEntry, AuditLog
 
 

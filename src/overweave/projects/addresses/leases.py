@@ -9,7 +9,7 @@ from overweave.agent.model.addresses import Claim, Lease, Pin
 from overweave.agent.model.members import find_member_number
 from overweave.agent.model.placement import Placement
 from overweave.core.grouping import group_by_key
-from overweave.overlay.planning.address_pools import derive_address6, is_in_pool, iter_free_addresses
+from overweave.network.planning.address_pools import derive_address6, is_in_pool, iter_free_addresses
 
 from .fleet import Attached, FleetAddresses
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from overweave.agent.model.addresses import can_pin, make_empty_survey, read_network
 from overweave.core.wording import format_count
-from overweave.overlay.planning.address_pools import is_in_pool, iter_free_addresses
+from overweave.network.planning.address_pools import is_in_pool, iter_free_addresses
 from overweave.remote.steps import CreateNetwork, Step
 
 from .decisions import AddressDecisions, AddressScope

@@ -8,7 +8,7 @@ from itertools import cycle
 from overweave.agent.model.addresses import Pin, Translation
 from overweave.agent.model.members import has_members
 from overweave.core.grouping import group_by_key
-from overweave.overlay.planning.address_pools import can_choose
+from overweave.network.planning.address_pools import can_choose
 
 from .fleet import Attached
 from .leases import Leases

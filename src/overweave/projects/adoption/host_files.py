@@ -16,10 +16,10 @@ from overweave.agent.model.placement import ROOT, is_within
 from overweave.agent.project.adoption.requests import HostFile, inspect_containers, read_host_files
 from overweave.agent.project.base.state import LABEL
 from overweave.core.errors import FleetError, Refused, UsageError
+from overweave.fleet.session import Session
 from overweave.inventory.compose.normalize import merge_values
 from overweave.inventory.compose.read import DEFAULT_FILES, DEFAULT_OVERRIDES
 from overweave.inventory.compose.text import ComposeError, parse_document
-from overweave.overlay.session import Session
 from overweave.projects.reading.model import ENV_FILE
 from overweave.projects.survey.facts import survey_fleet
 from overweave.projects.survey.remote import RemoteProject

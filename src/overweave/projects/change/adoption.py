@@ -16,9 +16,9 @@ from overweave.agent.project.adoption.requests import foresee_recreations, inspe
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Activity
+from overweave.fleet.session import Session
 from overweave.inventory.compose.normalize import index_settings
 from overweave.inventory.compose.text import ComposeError
-from overweave.overlay.session import Session
 from overweave.projects.adoption.definitions import Adoptee
 from overweave.projects.adoption.host_files import (
     ORIGIN_LABEL,

@@ -10,7 +10,7 @@ from overweave.agent.project.data.sync import MIN_VERSION
 from overweave.agent.project.images.making import list_image_volumes
 from overweave.core.grouping import group_by_key
 from overweave.core.protocols import Activity
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.data.memory import recall_places
 from overweave.projects.data.room import Rooms, list_copied
 from overweave.projects.data.transfers import Convoy, Mover

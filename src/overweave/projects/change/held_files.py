@@ -10,7 +10,7 @@ from overweave.agent.model.shipping import HOLD, NamedPaths, list_writable
 from overweave.agent.project.files.shipping import compare_files
 from overweave.core.findings import Finding, Severity
 from overweave.core.wording import join_first_items
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.planning.outcomes import HostFiles, list_host_files
 from overweave.projects.releases.history import Target, find_history

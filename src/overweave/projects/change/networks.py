@@ -9,27 +9,27 @@ from dataclasses import replace
 from shlex import quote
 from typing import NamedTuple
 
+from overweave.checks.doctor.proxies import find_shortsighted_proxies
+from overweave.checks.gather import gather_after_election
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.compose import ComposeProject
 from overweave.core.declared_networks import PREDEFINED_NETWORKS
 from overweave.core.errors import ConnectionProblem, FleetError, Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.wording import join_first_items
-from overweave.hosts.deployment import are_networks_settled, deploy_all_networks, preview_further_networks
-from overweave.hosts.membership import plan_remove_dead_host, remove_dead_host
-from overweave.hosts.projects import list_abandoned_hosts
+from overweave.deploy.all_networks import are_networks_settled, deploy_all_networks, preview_further_networks
+from overweave.deploy.changes import apply_plan
+from overweave.deploy.declared.selection import NetworkSelection, find_absent_external_networks
+from overweave.deploy.membership import plan_remove_dead_host, remove_dead_host
+from overweave.deploy.project_losses import list_abandoned_hosts
+from overweave.deploy.run import build_deployment_plan, run_preflight
+from overweave.fleet.interface.lookup import backend_of, describe_control_plane
+from overweave.fleet.session import Session
 from overweave.inventory.values import NAME_PATTERN
-from overweave.networks.declared.selection import NetworkSelection, find_absent_external_networks
-from overweave.overlay import deploy
-from overweave.overlay.changes import apply_plan
-from overweave.overlay.doctor.proxies import find_shortsighted_proxies
-from overweave.overlay.engines.needs import check_engine_needs
-from overweave.overlay.gather import gather_after_election
-from overweave.overlay.interface.lookup import backend_of, describe_control_plane
-from overweave.overlay.planning.abandoned import RemoveOldCopy
-from overweave.overlay.planning.fence import list_fenced_hosts
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
-from overweave.overlay.units.monitor import plan_monitor_program_update
+from overweave.network.engines.needs import check_engine_needs
+from overweave.network.planning.abandoned import RemoveOldCopy
+from overweave.network.planning.fence import list_fenced_hosts
+from overweave.network.units.monitor import plan_monitor_program_update
 from overweave.projects.addresses.promises import find_small_networks
 from overweave.projects.hosts.addresses import update_translations
 from overweave.projects.planning.addresses import list_pinned_services
@@ -70,9 +70,9 @@ def preview_networks(session: Session, planned: ChangePlan) -> NetworkWork:
         return NetworkWork()
     if change.networks is Networks.DEPLOY:
         replaces = change.replaces_network
-        checked, facts = deploy.run_preflight(session, replace_network=replaces)
+        checked, facts = run_preflight(session, replace_network=replaces)
         _require_fitting_fleet(planned, facts)
-        main = deploy.build_deployment_plan(session, facts, replace_network=replaces, checked=checked)
+        main = build_deployment_plan(session, facts, replace_network=replaces, checked=checked)
         further = preview_further_networks(
             session, _list_summaries(planned), replace_network=replaces or planned.adopts
         )
@@ -185,7 +185,7 @@ def _complete_networks(session: Session, planned: ChangePlan, confirm: Callable[
     if not (lacking := _list_lacking(planned, session.found)):
         return NetworkWork(plan)
     # Imported late: a release seldom lacks a network.
-    from overweave.networks.declared.run import apply_networks
+    from overweave.deploy.declared.run import apply_networks
 
     selection = NetworkSelection(lacking, listed=False)
     outcome = apply_networks(session, replaces=False, before=lambda _: None, selection=selection)
@@ -274,6 +274,6 @@ def _check_new_proxies(planned: ChangePlan, facts: FleetFacts) -> list[Finding]:
 def find_faults_below(session: Session) -> list[Finding]:
     """Run the tests of machines and paths that a run has left out, and return their errors."""
     with contextlib.suppress(FleetError, ConnectionProblem):
-        findings = deploy.run_preflight(session)[0].findings
+        findings = run_preflight(session)[0].findings
         return [found for found in findings if found.severity is Severity.ERROR]
     return []

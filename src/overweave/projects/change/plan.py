@@ -16,10 +16,10 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Host
 from overweave.core.protocols import Activity
+from overweave.fleet.session import Session
 from overweave.inventory.compose.read import read_project_name
 from overweave.inventory.compose.text import ComposeError
-from overweave.overlay.engines.images import require_step_archives
-from overweave.overlay.session import Session
+from overweave.network.engines.images import require_step_archives
 from overweave.projects.data.cases import Namesake
 from overweave.projects.data.choices import Choices
 from overweave.projects.data.namesakes import find_namesake

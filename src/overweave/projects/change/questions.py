@@ -17,7 +17,7 @@ from overweave.agent.project.files.scratch import resolve_files
 from overweave.agent.project.files.shipping import compare_files
 from overweave.agent.project.inspection import inspect_project
 from overweave.core.grouping import group_by_key
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.planning.files import FileChanges
 from overweave.projects.planning.held import Definitions
 from overweave.projects.planning.intent import Intent

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from overweave.core.errors import Refused, collect_refusals
 from overweave.core.grouping import group_by_key
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.hosts.placement import Wishes
 from overweave.projects.planning.intent import Intent
 from overweave.projects.planning.model import ProjectPlan

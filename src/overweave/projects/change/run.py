@@ -10,16 +10,16 @@ from dataclasses import field, replace
 from pathlib import Path
 
 from overweave.agent.model.releases import ROLLBACK
+from overweave.checks.check.run import check_projects
+from overweave.checks.check.verdict import CheckVerdict
+from overweave.checks.gather import begin_gathering
+from overweave.checks.probing.check_agents import CheckAgents
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, OverweaveError, Refused
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
-from overweave.overlay.changes import apply_plan
-from overweave.overlay.check.run import check_projects
-from overweave.overlay.check.verdict import CheckVerdict
-from overweave.overlay.gather import begin_gathering
-from overweave.overlay.probing.check_agents import CheckAgents
-from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.session import Session
+from overweave.deploy.changes import apply_plan
+from overweave.fleet.session import Session
 from overweave.projects.check.placements import check_placements, confirm_outcomes
 from overweave.projects.data.stranded import Stranded, find_stranded
 from overweave.projects.planning.model import ProjectPlan

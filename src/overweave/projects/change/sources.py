@@ -8,7 +8,7 @@ from pathlib import Path
 
 from overweave.agent.model.releases import compare_versions
 from overweave.core.protocols import Activity
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.hosts.held import describe_hold, make_held_refusal
 from overweave.projects.hosts.placement import Wishes
 from overweave.projects.hosts.skipping import list_absent_services, list_stale_places

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from overweave.networks.declared.substitutes import choose_substitutes, list_substitutes, rename_networks
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.session import Session
+from overweave.checks.gather import gather_facts
+from overweave.deploy.declared.substitutes import choose_substitutes, list_substitutes, rename_networks
+from overweave.fleet.session import Session
 from overweave.projects.reading.model import Bundle
 
 

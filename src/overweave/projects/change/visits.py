@@ -13,7 +13,7 @@ from overweave.agent.project.base.records import update_record
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.releases.steps import EndRelease
 from overweave.projects.steps.base import ProjectStep

@@ -8,7 +8,7 @@ from overweave.agent.model.data_keys import describe_data
 from overweave.agent.model.health import name_service
 from overweave.agent.project.data.room import RoomSurvey, survey_room
 from overweave.core.errors import raise_refusals
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.data.room import list_return_obstacles
 from overweave.projects.survey.facts import find_placement
 

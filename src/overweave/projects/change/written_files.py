@@ -8,7 +8,7 @@ from dataclasses import replace
 from overweave.agent.project.containers.written_files import survey_written_files
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.planning.decisions import Decisions, decide_project
 from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.planning.written_files import Written, add_written_files, list_vacated

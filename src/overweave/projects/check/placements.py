@@ -10,15 +10,15 @@ from overweave.agent.model.health import REDUNDANCY
 from overweave.agent.model.placement import (
     STATE_FOLDER,
 )
+from overweave.checks.doctor.fault import Checkup, Fault
 from overweave.core.command import query
 from overweave.core.findings import Finding, Severity
-from overweave.overlay.doctor.fault import Checkup, Fault
-from overweave.overlay.layers import rank_finding
-from overweave.overlay.session import Session
+from overweave.fleet.layers import rank_finding
+from overweave.fleet.session import Session
 
 if TYPE_CHECKING:
     from overweave.agent.model.visits import Visit
-    from overweave.overlay.check.verdict import CheckVerdict
+    from overweave.checks.check.verdict import CheckVerdict
     from overweave.projects.planning.model import ProjectPlan
     from overweave.projects.planning.outcomes import Outcomes
     from overweave.projects.survey.facts import States
@@ -98,7 +98,7 @@ def drop_accepted(session: Session, findings: Sequence[Finding]) -> Sequence[Fin
     """Return the findings that the inventory's `check: accept:` does not cover."""
     if not findings:
         return findings
-    from overweave.overlay.check.verdict import apply_accept_rules
+    from overweave.checks.check.verdict import apply_accept_rules
 
     return apply_accept_rules(session.fleet.check.accept, sorted(findings, key=rank_finding), ())[0]
 

@@ -20,14 +20,14 @@ from overweave.agent.model.health import (
 )
 from overweave.agent.model.placement import Placement, advise_on_damage, describe_damage
 from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN
+from overweave.checks.check.verdict import apply_accept_rules
+from overweave.checks.gather import gather_facts
 from overweave.core.findings import Finding, Severity, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Activity
-from overweave.overlay.check.verdict import apply_accept_rules
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.interface.lookup import describe_control_plane
-from overweave.overlay.session import Session
+from overweave.fleet.interface.lookup import describe_control_plane
+from overweave.fleet.session import Session
 from overweave.projects.hosts.held import advise_on_ending_hold
 from overweave.projects.releases.advice import advise_on_catching_up, advise_on_unfinished
 from overweave.projects.releases.history import find_history, get_attempt

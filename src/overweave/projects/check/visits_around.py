@@ -9,7 +9,7 @@ from copy import copy
 from overweave.agent.model.visits import Visit, VisitOrder
 from overweave.core.findings import Finding
 from overweave.core.protocols import Activity
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.survey.facts import survey_fleet
 from overweave.projects.visits.rounds import (
     SiteCheck,

@@ -9,7 +9,7 @@ from overweave.agent.project.files.shipping import compare_files
 from overweave.agent.project.releases.snapshots import digest_settings
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import OverweaveError
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.reading.model import Bundle
 from overweave.projects.reading.read import Reading, read_bundle
 from overweave.projects.shipping.contents import pack_services

@@ -15,7 +15,7 @@ from overweave.agent.project.base.frames import ANSWER, CHUNK_BYTES, DATA, END, 
 from overweave.agent.project.containers.console import attach_docker
 from overweave.agent.project.one_offs.requests import run_service
 from overweave.core.errors import OverweaveError
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.survey.remote import RemoteProject, Request
 
 from .one_offs import OneOff

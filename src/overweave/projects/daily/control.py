@@ -12,7 +12,7 @@ from overweave.core.command import change, query_file
 from overweave.core.errors import CommandFailed, Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.addresses.decisions import AddressScope
 from overweave.projects.addresses.publish import publish_addresses
 from overweave.projects.releases.history import find_history

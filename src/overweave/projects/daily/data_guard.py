@@ -10,7 +10,7 @@ from overweave.agent.model.data_keys import describe_data
 from overweave.agent.model.placement import DataPlace
 from overweave.agent.project.data.copies import inspect_copies
 from overweave.core.errors import Refused, raise_refusals
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.data.cases import FOUND_BY_STATE, Case, find_situation
 from overweave.projects.data.choices import Choices
 from overweave.projects.data.copies import VALID_STATES, State, find_copies

@@ -8,7 +8,7 @@ from overweave.agent.model.members import list_members
 from overweave.agent.model.placement import Drain, list_rebooting
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.hosts.drain import plan_mark
 from overweave.projects.steps.members import AwaitMembers, Member
 from overweave.projects.steps.services import WAIT_SECONDS, StopServices

@@ -15,7 +15,7 @@ from typing import IO
 from overweave.agent.project.base.frames import ANSWER, CHUNK_BYTES
 from overweave.agent.project.services.control import receive_container_files, send_container_files
 from overweave.core.errors import CommandFailed, UsageError
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.survey.remote import RemoteProject
 
 STREAM = "-"

@@ -13,7 +13,7 @@ from overweave.agent.project.leaving.removal import forget_project, remove_own_f
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.data.listing import (
     IN_USE,
     MOVE_UNFINISHED,

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from overweave.agent.model.members import list_members
 from overweave.agent.project.readiness.members import describe_readiness
 from overweave.core.grouping import group_by_key
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.steps.members import Member
 from overweave.projects.survey.facts import HostState, States, find_placement
 from overweave.projects.survey.remote import RemoteProject

@@ -10,7 +10,7 @@ from overweave.agent.model.placement import ServiceContainer
 from overweave.agent.project.files.staged_files import Staging
 from overweave.agent.project.one_offs.requests import find_release_image, list_one_offs
 from overweave.core.errors import Refused
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.reading.local_files import LocalFile
 from overweave.projects.releases.advice import advise_on_catching_up, advise_on_unfinished
 from overweave.projects.releases.history import find_history

@@ -11,7 +11,7 @@ from overweave.agent.model.placement import ARRIVED, PARTIAL, DataPlace, is_host
 from overweave.agent.project.data.copies import list_copies
 from overweave.agent.project.data.rescues import RescueReport, list_rescues
 from overweave.core.errors import Refused, UsageError
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.survey.facts import DataState, HostState, States
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.base.parsing import translate_parse_errors

@@ -8,10 +8,10 @@ from dataclasses import replace
 from overweave.agent.project.addresses.requests import forget_addresses
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
-from overweave.overlay.changes import apply_plan
-from overweave.overlay.interface.lookup import backend_of, describe_control_plane, find_data_path
-from overweave.overlay.planning.anchor import find_anchors
-from overweave.overlay.session import Session
+from overweave.deploy.changes import apply_plan
+from overweave.fleet.interface.lookup import backend_of, describe_control_plane, find_data_path
+from overweave.fleet.session import Session
+from overweave.network.planning.anchor import find_anchors
 from overweave.projects.addresses.decisions import AddressScope
 from overweave.projects.steps.addresses import TranslateAddresses
 from overweave.projects.steps.base import ProjectStep

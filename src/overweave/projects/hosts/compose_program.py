@@ -11,7 +11,7 @@ from overweave.core.errors import CommandFailed
 from overweave.core.findings import Finding, Severity
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.reading.model import Build
 from overweave.remote.facts.base.question import ask_all, define_question
 from overweave.remote.packages import INSTALL_BUILDX, INSTALL_COMPOSE, NOT_OFFERED, manager_question

@@ -13,7 +13,7 @@ from overweave.agent.project.base.state import STOPPED
 from overweave.agent.project.data.sharing import list_sharing_groups
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.releases.advice import advise_on_unfinished
 from overweave.projects.releases.history import find_history, is_whole
 from overweave.projects.steps.base import ProjectStep

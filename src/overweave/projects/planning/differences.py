@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
 
 from overweave.agent.model.policy import SERVICE_LABEL
+from overweave.checks.doctor.proxies import find_socket_readers
 from overweave.core.findings import Finding, warning
 from overweave.core.wording import join_first_items
-from overweave.overlay.doctor.proxies import find_socket_readers
 from overweave.projects.reading.model import Bundle
 
 from .proxies import foresee_containers

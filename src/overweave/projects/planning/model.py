@@ -7,9 +7,9 @@ from dataclasses import field
 from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.model.placement import Deployment
+from overweave.checks.doctor.proxies import Located
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
-from overweave.overlay.doctor.proxies import Located
 from overweave.projects.addresses.promises import Demand
 from overweave.projects.data.plan import Move
 from overweave.projects.data.stages import DataStages

@@ -18,7 +18,7 @@ from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
-from overweave.overlay.interface.lookup import backend_of
+from overweave.fleet.interface.lookup import backend_of
 from overweave.projects.data.plan import DataPlan
 from overweave.projects.data.views import Location
 from overweave.projects.reading.model import Bundle

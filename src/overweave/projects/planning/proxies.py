@@ -7,10 +7,10 @@ from dataclasses import replace
 
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.shared_containers import API_SOCKET
+from overweave.checks.doctor.proxies import Located, find_proxy_problems, list_running
 from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Finding, Severity
 from overweave.core.model import Fleet, Monitor
-from overweave.overlay.doctor.proxies import Located, find_proxy_problems, list_running
 from overweave.projects.reading.model import Bundle
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.fleet import FleetFacts

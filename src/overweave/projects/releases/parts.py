@@ -15,8 +15,8 @@ from overweave.agent.project.releases.snapshots import digest_settings
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import Refused
 from overweave.core.grouping import group_by_key
+from overweave.fleet.session import Session
 from overweave.inventory.compose.text import ComposeError
-from overweave.overlay.session import Session
 from overweave.projects.reading.model import Bundle
 from overweave.projects.reading.read import Reading, read_bundle
 

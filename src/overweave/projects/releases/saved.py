@@ -17,9 +17,9 @@ from overweave.agent.project.releases.snapshots import read_snapshot, send_saved
 from overweave.core.compose import ComposeSource
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
+from overweave.fleet.session import Session
 from overweave.inventory.compose.text import ComposeError
 from overweave.inventory.compose.variables import iter_assignments, read_variables
-from overweave.overlay.session import Session
 from overweave.projects.reading.local_files import MAX_BYTES, SavedFiles
 from overweave.projects.reading.model import ENV_FILE, GUARD_FILE, OVERRIDE_FILE, RENAMED, Bundle, Service
 from overweave.projects.reading.read import Reading, read_bundle

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from overweave.agent.model.releases import History, Release, collect_image_contents, list_versions
 from overweave.agent.project.releases.kept_files import KeptReleases, inspect_releases
 from overweave.core.wording import join_first_items
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.base.parsing import translate_parse_errors

@@ -16,7 +16,7 @@ from overweave.agent.model.placement import (
     locate_mount,
 )
 from overweave.agent.model.shared_containers import API_SOCKET
-from overweave.networks.declared.substitutes import is_substitute
+from overweave.deploy.declared.substitutes import is_substitute
 from overweave.projects.reading.model import (
     RENAMED,
     Bundle,

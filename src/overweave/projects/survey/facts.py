@@ -29,7 +29,7 @@ from overweave.core.errors import OverweaveError, Refused
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.facts.base.parsing import translate_parse_errors
 from overweave.remote.facts.installed.projects import merge_placements
 from overweave.remote.steps.context import StepContext

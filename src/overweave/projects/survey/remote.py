@@ -30,7 +30,7 @@ from overweave.core.frozen import frozen
 from overweave.core.parallel import start_in_background
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Activity, CallRecord, Stream, Writer
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.agent import NO_PYTHON, start_program_stream
 from overweave.remote.steps.context import StepContext
 

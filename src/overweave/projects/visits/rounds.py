@@ -17,8 +17,8 @@ from overweave.core.findings import Finding
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Activity
+from overweave.fleet.session import Session
 from overweave.inventory.compose.read import read_project_name
-from overweave.overlay.session import Session
 from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.base.parsing import translate_parse_errors

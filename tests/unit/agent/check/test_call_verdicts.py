@@ -4,7 +4,7 @@ import pytest
 
 from overweave.agent.check.call_verdicts import PAST, STUCK, UNDECIDED, UNSERVED, CallJudge
 from overweave.agent.model.records import Call, Endpoint
-from overweave.overlay.check.calls import describe_call
+from overweave.checks.check.calls import describe_call
 
 OLD, NEW = "10.0.1.5", "10.0.1.9"
 CALL = Call("n", "a", "nginx", "", "shop", "id", OLD, 80, OLD, silence=0, duration=30, pause=1)

@@ -8,8 +8,8 @@ import pytest
 from overweave.agent.runtime.protocol import parse_report_line
 from overweave.agent.tools.bench import parse_cpu_ticks
 from overweave.agent.tools.bench_traffic import format_histogram
-from overweave.overlay.bench.answers import BenchAgentReport
 from overweave.remote.agent import bundle_program
+from overweave.traffic.bench.answers import BenchAgentReport
 
 
 def test_cpu_ticks_treat_iowait_as_idle_and_count_guest_time_once():

@@ -9,7 +9,7 @@ from tests.unit.remote.steps.test_swarm import SwarmHosts
 
 from overweave.core.model import SWARM, Batch
 from overweave.core.parallel import CancelFlag
-from overweave.overlay.deployment_plan import plan_deployment
+from overweave.deploy.plan import plan_deployment
 from overweave.remote.apply.fleet_context import StepContext
 from overweave.remote.apply.run import apply
 from overweave.remote.steps import PassGate, Stage, make_plan

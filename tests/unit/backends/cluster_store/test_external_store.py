@@ -14,11 +14,11 @@ from overweave.backends.cluster_store.backup import restore as store_look
 from overweave.backends.cluster_store.facts.engine_proxy import EngineProxy
 from overweave.backends.cluster_store.facts.external import ExternalStoreFacts, gather_external_store
 from overweave.backends.cluster_store.preflight import external_store
+from overweave.checks.status import summarize
 from overweave.core.errors import Refused, StoreError
 from overweave.core.model import Access, Fleet, Host, Store
-from overweave.overlay.driver.data_path import GOSSIP
-from overweave.overlay.required_ports import list_required_ports
-from overweave.overlay.status import summarize
+from overweave.network.driver.data_path import GOSSIP
+from overweave.network.required_ports import list_required_ports
 from overweave.remote.facts.fleet import FleetFacts
 
 EXTERNAL_STORE = Store(external="10.9.9.9", port=8501)

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from tests.golden.site import format_plan_lines, inventory_of
 from tests.golden.test_plans import make_deployed_site
-from tests.unit.overlay.doctor.overlay import NETWORK, Overlay, make_attachment, make_neighbour, vtep
+from tests.unit.checks.doctor.overlay import NETWORK, Overlay, make_attachment, make_neighbour, vtep
 
 from overweave.backends.cluster_store import leave as leave_cluster_store
 from overweave.backends.cluster_store import obstacles as hosts_preflight

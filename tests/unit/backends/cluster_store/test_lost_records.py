@@ -16,7 +16,7 @@ from overweave.backends.cluster_store.lost_records import (
     is_store_data_gone,
 )
 from overweave.core.errors import FleetError, Refused
-from overweave.overlay.deployment_plan import plan_deployment
+from overweave.deploy.plan import plan_deployment
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.docker.engine import Container, NetworkFact
 from overweave.remote.steps import CreateNetwork, RestartEngine

@@ -8,7 +8,7 @@ from tests.golden.site import inventory_of
 from tests.golden.test_plans import make_deployed_site
 
 from overweave.backends.cluster_store.steps.etcd_servers import MoveMember
-from overweave.overlay.deployment_plan import plan_deployment
+from overweave.deploy.plan import plan_deployment
 from overweave.remote.steps import RestartEngine
 
 ETCD_INVENTORY = inventory_of(3, store={"kind": "etcd", "servers": 3})

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.unit.overlay.doctor.overlay import Overlay
+from tests.unit.checks.doctor.overlay import Overlay
 
 from overweave.backends.cluster_store.facts.consul import ConsulMember
 from overweave.backends.cluster_store.remaining import find_advertised_address, find_foreign_engines

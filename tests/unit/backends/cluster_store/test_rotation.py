@@ -15,8 +15,8 @@ from overweave.backends.cluster_store.steps.store_keys import GrantAccess
 from overweave.backends.cluster_store.stores.consul import SECRETS, TLS
 from overweave.core.errors import Refused
 from overweave.core.model import Batch
-from overweave.overlay.converge import MAX_ROUNDS
-from overweave.overlay.deployment_plan import plan_deployment
+from overweave.deploy.plan import plan_deployment
+from overweave.fleet.converge import MAX_ROUNDS
 from overweave.remote.steps import RestartEngine, RunContainer, WriteSecret
 
 

@@ -91,7 +91,7 @@ def test_moving_consul_from_container_to_systemd_service_waits_while_docker_is_d
     site = make_deployed_site(inventory_of(3, store={"image": "consul:1.8.7", "servers": 1}))
     site.boxes["host1"].running = False
     site.wanted = site.wanted | {"store": {"run_as": "service", "servers": 1}}
-    from overweave.overlay.deployment_plan import plan_deployment
+    from overweave.deploy.plan import plan_deployment
 
     kinds = {type(step).__name__ for step in plan_deployment(site.facts()).steps}
     assert "RestartEngine" in kinds

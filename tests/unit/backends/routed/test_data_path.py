@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 from tests.unit.backends.routed.test_slices import SITE
-from tests.unit.networks.trace.sides import make_side, make_trace_end
+from tests.unit.traffic.trace.sides import make_side, make_trace_end
 
 from overweave.agent.model.routed_config import DEVICE, RoutedConfig, RoutedMember
 from overweave.backends.routed.data_path import DATA_PATH
@@ -14,13 +14,13 @@ from overweave.backends.routed.facts.routed import RoutedFacts
 from overweave.backends.routed.trace import RoutedCarrier
 from overweave.core.errors import Refused
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL
-from overweave.networks.trace.build import identify_shared_network, trace_path
-from overweave.networks.trace.facts import RouteTo
-from overweave.networks.trace.model import HopKind
-from overweave.overlay.interface.data_path import Transport
-from overweave.overlay.interface.lookup import serves_other_network, with_backend
-from overweave.overlay.planning.network import compute_container_mtu, compute_needed_underlay_mtu
+from overweave.fleet.interface.data_path import Transport
+from overweave.fleet.interface.lookup import serves_other_network, with_backend
+from overweave.network.planning.network import compute_container_mtu, compute_needed_underlay_mtu
 from overweave.remote.facts.docker.engine import NetworkFact
+from overweave.traffic.trace.build import identify_shared_network, trace_path
+from overweave.traffic.trace.facts import RouteTo
+from overweave.traffic.trace.model import HopKind
 
 MEMBERS = (RoutedMember(0, "host1", "10.0.0.1"), RoutedMember(1, "host2", "10.0.0.2"))
 CONFIG = RoutedConfig(SITE.fleet.network.name, "10.211.0.0/16", "", 24, "direct", 8472, 1500, 1, MEMBERS)

@@ -24,8 +24,8 @@ from overweave.backends.routed.segments import check_returning_hosts, plan_segme
 from overweave.core.compose import ComposeProject
 from overweave.core.declared_networks import COMPOSE_KEY_LABEL, COMPOSE_LABEL
 from overweave.core.findings import findings_to_refusals
-from overweave.networks.declared.selection import NetworkSelection, add_selected_networks
-from overweave.overlay.fleet_networks import list_networks
+from overweave.deploy.declared.selection import NetworkSelection, add_selected_networks
+from overweave.fleet.networks import list_networks
 
 PROJECTS = st.sampled_from(["kilo", "lima", "zulu"])
 LOOPBACK_ONLY = {"com.docker.network.bridge.host_binding_ipv4": "127.0.0.1"}

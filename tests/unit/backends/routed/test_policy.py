@@ -10,7 +10,7 @@ from tests.unit.backends.routed.test_slices import SITE, deploy_configs, make_ro
 from overweave.agent.model.policy import EVERY_CONTAINER, HOSTS, INGRESS, Allow, Rule
 from overweave.backends.choice import choose_backend
 from overweave.backends.routed import policy
-from overweave.overlay.preflight import network
+from overweave.checks.preflight import network
 from overweave.remote.facts.docker.engine import Container
 
 RULES = (Rule(INGRESS, ("label:role=db",), (Allow(HOSTS, ("host1",)),)),)

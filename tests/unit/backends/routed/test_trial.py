@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 from tests.unit.backends.routed.test_policy import with_policy
 from tests.unit.backends.routed.test_slices import SITE
-from tests.unit.overlay.preflight.test_machines import machine_with_firewall, machine_with_kernel
+from tests.unit.checks.preflight.test_machines import machine_with_firewall, machine_with_kernel
 
 from overweave.backends.routed import policy
 from overweave.backends.routed.trial import FilterTrialReport, report_trial_failures
-from overweave.overlay.preflight.ipv6 import check_ipv6_settings
-from overweave.overlay.preflight.kernel import check_kernel_settings
+from overweave.checks.preflight.ipv6 import check_ipv6_settings
+from overweave.checks.preflight.kernel import check_kernel_settings
 from overweave.remote.packages import DockerOffer
 
 HOST = SITE.hosts["host1"]

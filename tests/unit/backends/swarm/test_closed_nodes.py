@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.unit.overlay.doctor.swarmed import SwarmOverlay
+from tests.unit.checks.doctor.swarmed import SwarmOverlay
 from tests.unit.sessions import FakeSessionFleet
 
 from overweave.backends.swarm.services import probe as services
@@ -17,13 +17,13 @@ from overweave.backends.swarm.services.matrix import (
     ServiceProof,
 )
 from overweave.backends.swarm.services.site import build_swarm_site
+from overweave.checks import validate
+from overweave.checks.gather import gather_facts
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.choice import Choice
 from overweave.core.declared_networks import WantedNetwork
 from overweave.core.errors import Refused
-from overweave.networks.declared import run as declared_run
-from overweave.overlay import validate
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.choice import Choice
+from overweave.deploy.declared import run as declared_run
 from overweave.remote.steps import CreateNetwork, Stage, make_plan
 
 ACTIVATE_NODE_HINT = "`docker node update --availability active host2` on host1"

@@ -10,7 +10,7 @@ from tests.unit.backends.swarm.preflight.test_swarm_nodes import SWARM, init_for
 
 from overweave.backends.swarm.deploy import plan_deployment
 from overweave.backends.swarm.endpoints import find_nat_addresses
-from overweave.overlay.required_ports import plan_port_listeners
+from overweave.network.required_ports import plan_port_listeners
 from overweave.remote.facts.net.interfaces import Interface
 from overweave.remote.facts.swarm.certificate import NodeCertificate
 from overweave.remote.steps import JoinSwarm

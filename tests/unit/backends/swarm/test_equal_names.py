@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 from tests.golden.test_plans import SWARM_SETTINGS, inventory_of, make_deployed_site
-from tests.unit.overlay.doctor.swarmed import SwarmOverlay
+from tests.unit.checks.doctor.swarmed import SwarmOverlay
 
 from overweave.backends.swarm import leave as leave_swarm
 from overweave.backends.swarm import nodes as swarm_nodes

@@ -12,9 +12,9 @@ from overweave.backends.swarm.expiry import check_expired_nodes
 from overweave.backends.swarm.preflight.swarm import check_membership
 from overweave.backends.swarm.strays import StrayKind, find_stray_hosts
 from overweave.backends.swarm.user_contents import check_hosts_can_leave
+from overweave.checks.status import summarize
 from overweave.core.findings import error
-from overweave.overlay.layers import fold_effects
-from overweave.overlay.status import summarize
+from overweave.fleet.layers import fold_effects
 from overweave.remote.facts.swarm.certificate import NodeCertificate
 from overweave.remote.facts.swarm.nodes import SwarmMembership
 

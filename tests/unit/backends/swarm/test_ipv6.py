@@ -9,10 +9,10 @@ from tests.golden.test_plans import init_foreign_swarm
 
 from overweave.backends.swarm.deploy import plan_deployment
 from overweave.backends.swarm.preflight.swarm_nodes import check_node_addresses
+from overweave.checks.preflight.path_quality import check_mtu_fits_ipv6
 from overweave.core.model import MTU_OPTION, Tunnel
-from overweave.overlay.planning.network import build_network_spec
-from overweave.overlay.preflight.path_quality import check_mtu_fits_ipv6
-from overweave.overlay.underlay.addresses import choose_underlay_addresses
+from overweave.network.planning.network import build_network_spec
+from overweave.network.underlay.addresses import choose_underlay_addresses
 from overweave.remote.facts.net.interfaces import Interface
 from overweave.remote.facts.swarm.nodes import SwarmMembership
 from overweave.remote.steps import JoinSwarm

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 from tests.golden.site import format_plan_lines
-from tests.unit.overlay.doctor.overlay import make_attachment
-from tests.unit.overlay.doctor.swarmed import NETWORK, SwarmOverlay, make_swarm_attachment
+from tests.unit.checks.doctor.overlay import make_attachment
+from tests.unit.checks.doctor.swarmed import NETWORK, SwarmOverlay, make_swarm_attachment
 
 from overweave.backends.swarm.leave import is_node_still_ready, plan_dead_host_removal, plan_host_removal
 from overweave.backends.swarm.steps.nodes import ChangeRole

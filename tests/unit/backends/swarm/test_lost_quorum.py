@@ -18,9 +18,9 @@ from overweave.backends.swarm.lost_quorum import (
     wanted,
 )
 from overweave.backends.swarm.steps.nodes import ChangeRole, TakeOverSwarm
+from overweave.checks.gather import gather_facts
 from overweave.core.command import CommandResult
 from overweave.core.errors import ConnectionProblem, EngineError, Refused, UsageError
-from overweave.overlay.gather import gather_facts
 from overweave.remote.facts.swarm.certificate import NodeCertificate
 from overweave.remote.steps import PassGate, RestartEngine
 

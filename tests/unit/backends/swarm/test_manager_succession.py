@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 from tests.unit.backends.swarm.test_leave import list_role_changes
-from tests.unit.overlay.test_status import deploy_swarm_site
+from tests.unit.checks.test_status import deploy_swarm_site
 
 from overweave.backends.swarm.leave import plan_dead_host_removal
 from overweave.backends.swarm.managers import ManagerSuccessor, choose_successor

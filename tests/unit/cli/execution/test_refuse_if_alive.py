@@ -8,7 +8,7 @@ from tests.unit.sessions import FakeSessionFleet
 
 from overweave.cli.execution.session import refuse_if_alive
 from overweave.core.errors import HostKeyProblem, LoginProblem, Refused, SudoProblem, Unreachable
-from overweave.overlay import session
+from overweave.fleet import session
 
 
 def declare_dead(monkeypatch, error):

@@ -7,10 +7,10 @@ from dataclasses import replace
 from tests.unit.cli.report.fleets import make_fleet_proof, make_host_names, make_hostile_proof
 
 from overweave.agent.model.records import ACCEPTED, FAILED, LOOKUP, PASSED, REACH, Accept, Endpoint, Result
+from overweave.checks.check.failures import Failure, FailureSubject
+from overweave.checks.check.verdict import AcceptedProblems, CheckVerdict
+from overweave.checks.probing.check_probes import ProbeOutcome
 from overweave.core.findings import error, warning
-from overweave.overlay.check.failures import Failure, FailureSubject
-from overweave.overlay.check.verdict import AcceptedProblems, CheckVerdict
-from overweave.overlay.probing.check_probes import ProbeOutcome
 
 
 def make_healthy_verdict(count=3, **more):

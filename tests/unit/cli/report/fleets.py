@@ -7,9 +7,9 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache
 
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.egress import add_egress_results
-from overweave.overlay.proof.matrix import (
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.egress import add_egress_results
+from overweave.checks.proof.matrix import (
     HEAVY_CHECKS,
     OVERLAY_CHECKS,
     UNDERLAY_CHECKS,

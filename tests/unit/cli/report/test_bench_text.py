@@ -9,7 +9,7 @@ from rich.console import Console
 
 from overweave.cli.report.bench_data import benchmark_to_json as as_data
 from overweave.cli.report.bench_text import render_benchmark as as_text
-from overweave.overlay.bench.figures import (
+from overweave.traffic.bench.figures import (
     Benchmark,
     CpuLoad,
     EgressDevice,

@@ -20,11 +20,11 @@ from tests.unit.cli.report.fleets import (
     make_two_fault_proof,
 )
 
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import Matrix, PairResult
+from overweave.checks.status import HostState, State
 from overweave.cli.report import data
 from overweave.core.findings import Finding, Preflight, Severity
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import Matrix, PairResult
-from overweave.overlay.status import HostState, State
 from overweave.remote.steps import Plan, RestartEngine, Stage
 
 REFERENCE = Path(__file__).parents[4] / "docs/reference"

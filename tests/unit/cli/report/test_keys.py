@@ -21,9 +21,9 @@ from overweave.cli.report.networks import declared_networks, flows, forward_data
 from overweave.cli.report.proof import services_data
 from overweave.cli.report.trace import trace_data
 from overweave.core.errors import OverweaveError, Refused
-from overweave.overlay.bench.figures import ONE_STREAM, PLANES, REQUESTS
-from overweave.overlay.interface.traits import Traits
+from overweave.fleet.interface.traits import Traits
 from overweave.remote.steps import Step, WriteFile
+from overweave.traffic.bench.figures import ONE_STREAM, PLANES, REQUESTS
 
 RELEASED_KEYS_FILE = Path(__file__).with_name("keys.txt")
 SAMPLE_VALUES = {str: "x", int: 1, float: 1.23456, bool: True, bytes: b"x", object: "x"}

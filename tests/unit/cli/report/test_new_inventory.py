@@ -15,10 +15,10 @@ from tests.golden.site import Site, inventory_of
 
 from overweave.cli.report.new_inventory import format_new_inventory as text_of
 from overweave.core.model import Access, Fleet, Host, Tunnel
+from overweave.deploy.plan import plan_deployment
+from overweave.fleet.interface.lookup import with_backend
 from overweave.inventory import load
 from overweave.inventory.schema import build_json_schema
-from overweave.overlay.deployment_plan import plan_deployment
-from overweave.overlay.interface.lookup import with_backend
 
 DEFAULT_SETTINGS = {"store": {}, "images": {}}
 EXPECTED_INVENTORY = """\

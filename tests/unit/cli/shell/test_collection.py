@@ -118,7 +118,7 @@ def test_module_names_forbidden_by_lazy_import_tests_refer_to_real_modules():
         (
             "fab deploy-overlay --batch none",
             "neither a number",
-            UNRELATED_PACKAGES | {"pydantic", "overweave.overlay.deploy"},
+            UNRELATED_PACKAGES | {"pydantic", "overweave.deploy.run"},
         ),
     ],
 )

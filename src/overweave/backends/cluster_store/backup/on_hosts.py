@@ -13,7 +13,7 @@ from overweave.backends.cluster_store.facts.backups import (
 )
 from overweave.core.errors import UsageError
 from overweave.core.parallel import run_parallel
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 
 from .format import Backup, build_backup_from_snapshot
 

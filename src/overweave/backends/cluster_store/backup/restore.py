@@ -9,15 +9,15 @@ from overweave.backends.cluster_store.connection import make_consul_client, make
 from overweave.backends.cluster_store.facts import consul as store_facts
 from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.rebuild.rebuild import gather_and_plan_rebuild, write_lost_records
+from overweave.checks.doctor import examine
+from overweave.checks.doctor import repair as doctor_repair
+from overweave.checks.doctor.fault import Checkup
+from overweave.checks.doctor.repair import RepairOutcome
 from overweave.core.errors import FleetError, Refused, UsageError, raise_refusals
 from overweave.core.findings import Finding, findings_to_refusals
 from overweave.core.frozen import frozen
-from overweave.overlay import changes
-from overweave.overlay.doctor import examine
-from overweave.overlay.doctor import repair as doctor_repair
-from overweave.overlay.doctor.fault import Checkup
-from overweave.overlay.doctor.repair import RepairOutcome
-from overweave.overlay.session import Session
+from overweave.deploy import changes
+from overweave.fleet.session import Session
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.steps import Plan
 

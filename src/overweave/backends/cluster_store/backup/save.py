@@ -18,8 +18,8 @@ from overweave.backends.cluster_store.facts import etcd as etcd_facts
 from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.core.errors import OverweaveError, Refused
 from overweave.core.waiting import wait_until
-from overweave.overlay import changes
-from overweave.overlay.session import Session
+from overweave.deploy import changes
+from overweave.fleet.session import Session
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.steps import Plan

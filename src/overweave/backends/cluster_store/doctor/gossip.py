@@ -7,11 +7,11 @@ from ipaddress import IPv4Address
 
 from overweave.backends.cluster_store.facts.peer_table import parse_peer_table
 from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft
+from overweave.checks.doctor import forwarding
+from overweave.checks.doctor.engines import plan_engine_restart
+from overweave.checks.doctor.fault import Fault
+from overweave.checks.doctor.places import Places
 from overweave.core.findings import Finding, error, note
-from overweave.overlay.doctor import forwarding
-from overweave.overlay.doctor.engines import plan_engine_restart
-from overweave.overlay.doctor.fault import Fault
-from overweave.overlay.doctor.places import Places
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.namespaces import find_newest_namespace
 from overweave.remote.facts.store.records import NetworkRecord

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
+from overweave.checks.doctor.endpoints import plan_address_reservation
+from overweave.checks.doctor.fault import Fault
+from overweave.checks.doctor.places import locate_containers
 from overweave.core.grouping import group_by_key
-from overweave.overlay.doctor.endpoints import plan_address_reservation
-from overweave.overlay.doctor.fault import Fault
-from overweave.overlay.doctor.places import locate_containers
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
     AwaitLeader,

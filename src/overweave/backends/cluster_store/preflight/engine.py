@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from dataclasses import replace
 from posixpath import basename
 
+from overweave.checks.preflight.engine import format_swarm_leave_hint
+from overweave.checks.preflight.no_engine import check_missing_engine
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, parse_docker_version
 from overweave.core.findings import Finding, error
 from overweave.core.printable import to_safe_line
-from overweave.overlay.engines.dead_engine import lacks_cluster_store_support, suggest_upgrade_remedy
-from overweave.overlay.preflight.engine import format_swarm_leave_hint
-from overweave.overlay.preflight.no_engine import check_missing_engine
+from overweave.network.engines.dead_engine import lacks_cluster_store_support, suggest_upgrade_remedy
 from overweave.remote.facts.base.absent import Absent
 from overweave.remote.facts.docker.docker_unit import DROP_IN, DockerUnit
 from overweave.remote.facts.fleet import FleetFacts

@@ -8,12 +8,12 @@ from overweave.backends.cluster_store import store_agent
 from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.stores import consul, etcd
 from overweave.backends.cluster_store.stores.common import Listener
+from overweave.checks.preflight.directions import format_name_list
+from overweave.checks.preflight.needed_ports import find_required_ports_in_use
 from overweave.core.findings import Finding, error
 from overweave.core.model import Fleet
 from overweave.core.store_versions import get_version_from_tag
-from overweave.overlay.interface.ports import RequiredPort
-from overweave.overlay.preflight.directions import format_name_list
-from overweave.overlay.preflight.needed_ports import find_required_ports_in_use
+from overweave.fleet.interface.ports import RequiredPort
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

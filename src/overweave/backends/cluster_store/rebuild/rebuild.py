@@ -15,10 +15,10 @@ from overweave.backends.cluster_store.lost_records import is_store_data_gone
 from overweave.backends.cluster_store.preflight import store
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
-from overweave.overlay.changes import step_context
-from overweave.overlay.converge import converge
-from overweave.overlay.session import Session
-from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.deploy.changes import step_context
+from overweave.fleet.converge import converge
+from overweave.fleet.session import Session
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts

@@ -15,8 +15,8 @@ from overweave.backends.cluster_store.stores import consul
 from overweave.core.findings import Finding, error, findings_to_refusals, warning
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.overlay.planning.roles import pick_hosts_across_zones
-from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.network.planning.roles import pick_hosts_across_zones
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import (

@@ -26,9 +26,9 @@ from overweave.core.errors import Refused, StoreError, raise_refusals
 from overweave.core.findings import Finding, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.overlay.engines import image_sources, images
-from overweave.overlay.planning.roles import choose_server_count, require_host_in_fleet
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
+from overweave.network.engines import image_sources, images
+from overweave.network.planning.roles import choose_server_count, require_host_in_fleet
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan

@@ -15,12 +15,12 @@ from overweave.backends.swarm.strays import (
     find_stray_hosts,
     recover_attachments,
 )
+from overweave.checks.doctor.fault import Fault
 from overweave.core.declared_networks import COMPOSE_LABEL
 from overweave.core.findings import Outage
-from overweave.overlay.doctor.fault import Fault
-from overweave.overlay.layers import get_caused_outages
-from overweave.overlay.planning.gateway_bridge import prepend_bridge_creation
-from overweave.overlay.session import Session
+from overweave.fleet.layers import get_caused_outages
+from overweave.fleet.session import Session
+from overweave.network.planning.gateway_bridge import prepend_bridge_creation
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import INACTIVE
 from overweave.remote.steps import JoinSwarm, LeaveSwarm, Plan, RemoveVxlan, Stage, Step, make_plan

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from overweave.checks.doctor.fault import Fault
+from overweave.checks.doctor.places import Places
 from overweave.core.findings import error, warning
-from overweave.overlay.doctor.fault import Fault
-from overweave.overlay.doctor.places import Places
-from overweave.overlay.planning.fence import list_fence_repairs
+from overweave.network.planning.fence import list_fence_repairs
 from overweave.remote.facts.live import Live
 
 RETURN_IMPACT = "a lost host that returns gets its names back, and clients reach its old containers"

@@ -12,17 +12,17 @@ from overweave.backends.swarm.nodes import find_drained_hosts, list_foreign_node
 from overweave.backends.swarm.preflight.swarm_nodes import UNAVAILABLE_IMPACT, describe_unavailable_nodes
 from overweave.backends.swarm.status import describe_unlisted
 from overweave.backends.swarm.strays import StrayKind, find_stray_hosts
+from overweave.checks.doctor.engines import DEPLOY_HINT
+from overweave.checks.doctor.fault import Fault
+from overweave.checks.doctor.places import Places
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.errors import Refused
 from overweave.core.findings import error, note, warning
 from overweave.core.printable import to_safe_line
-from overweave.overlay.doctor.engines import DEPLOY_HINT
-from overweave.overlay.doctor.fault import Fault
-from overweave.overlay.doctor.places import Places
-from overweave.overlay.engines.dead_engine import get_fatal_log_line
-from overweave.overlay.engines.restarts import make_restart_step
-from overweave.overlay.fleet_networks import focus_on_network, list_networks
-from overweave.overlay.planning.anchor import find_anchors
+from overweave.fleet.networks import focus_on_network, list_networks
+from overweave.network.engines.dead_engine import get_fatal_log_line
+from overweave.network.engines.restarts import make_restart_step
+from overweave.network.planning.anchor import find_anchors
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm.nodes import LOCKED, REACHABLE
 

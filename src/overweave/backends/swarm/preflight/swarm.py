@@ -8,6 +8,9 @@ from ipaddress import IPv4Network
 from overweave.backends.swarm.expiry import check_expired_nodes
 from overweave.backends.swarm.nodes import is_removed_node
 from overweave.backends.swarm.strays import REMOVED
+from overweave.checks.preflight.engine import format_swarm_leave_hint, list_swarm_blocking_settings
+from overweave.checks.preflight.no_engine import check_missing_engine
+from overweave.checks.preflight.subnet_overlaps import find_needed_subnet_overlaps, find_swarm_pool_overlaps
 from overweave.core.declared_networks import COMPOSE_LABEL, STACK_LABEL
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.engine_versions import parse_docker_version
@@ -16,12 +19,9 @@ from overweave.core.ip import strip_port
 from overweave.core.model import VXLAN_PORT
 from overweave.core.names import SWARM_NAME_RULE, is_valid_swarm_name
 from overweave.core.printable import to_safe_line
-from overweave.overlay.fleet_networks import find_fleet_networks
-from overweave.overlay.preflight.engine import format_swarm_leave_hint, list_swarm_blocking_settings
-from overweave.overlay.preflight.no_engine import check_missing_engine
-from overweave.overlay.preflight.subnet_overlaps import find_needed_subnet_overlaps, find_swarm_pool_overlaps
-from overweave.overlay.underlay.addresses import get_vxlan_port
-from overweave.overlay.underlay.free_subnets import (
+from overweave.fleet.networks import find_fleet_networks
+from overweave.network.underlay.addresses import get_vxlan_port
+from overweave.network.underlay.free_subnets import (
     ENGINES_POOL_START,
     find_free_swarm_pool,
     is_default_pool_taken,

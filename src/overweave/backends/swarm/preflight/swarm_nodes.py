@@ -12,10 +12,10 @@ from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, warning
 from overweave.core.ip import is_ipv6
 from overweave.core.printable import to_safe_line
-from overweave.overlay.fleet_networks import focus_on_network, list_networks
-from overweave.overlay.planning import anchor
-from overweave.overlay.planning.network import list_network_differences
-from overweave.overlay.underlay.addresses import choose_advertise_addresses, detect_swarm_family
+from overweave.fleet.networks import focus_on_network, list_networks
+from overweave.network.planning import anchor
+from overweave.network.planning.network import list_network_differences
+from overweave.network.underlay.addresses import choose_advertise_addresses, detect_swarm_family
 from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts

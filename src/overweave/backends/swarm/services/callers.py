@@ -9,13 +9,13 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from overweave.agent.probe.replicas import ANSWER_SECONDS, PORT
+from overweave.checks.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
+from overweave.checks.proof.busybox import DOCKER_EXEC_SCRIPT
+from overweave.checks.proof.probes import PROBE_LIFETIME_SECONDS, run_probe_containers
 from overweave.core.command import change_script
 from overweave.core.errors import OverweaveError
 from overweave.core.render import read_bundled_script
-from overweave.overlay.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
-from overweave.overlay.proof.busybox import DOCKER_EXEC_SCRIPT
-from overweave.overlay.proof.probes import PROBE_LIFETIME_SECONDS, run_probe_containers
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.agent import AgentProgram
 from overweave.remote.facts.docker import containers
 

@@ -6,11 +6,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from ipaddress import ip_address
 
+from overweave.checks.preflight import firewall
 from overweave.core.findings import Severity
 from overweave.core.frozen import frozen
-from overweave.overlay.preflight import firewall
-from overweave.overlay.session import Session
-from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.fleet.session import Session
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.machine import gather_machine

@@ -10,13 +10,13 @@ import contextlib
 from collections.abc import Collection, Iterator, Mapping
 from secrets import token_hex
 
+from overweave.checks.probing.syn_probes import Netns
+from overweave.checks.validate import provide_images_temporarily
 from overweave.core.model import HOLD_LABEL, PROBE_LABEL
 from overweave.core.protocols import call_ignoring_404
 from overweave.core.waiting import holds_within
-from overweave.overlay.engines.images import make_image_step
-from overweave.overlay.probing.syn_probes import Netns
-from overweave.overlay.session import Session
-from overweave.overlay.validate import provide_images_temporarily
+from overweave.fleet.session import Session
+from overweave.network.engines.images import make_image_step
 from overweave.remote.facts.docker import containers
 from overweave.remote.facts.swarm import services
 

@@ -8,21 +8,21 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from overweave.core.errors import Refused, UsageError
-from overweave.core.grouping import group_by_key
-from overweave.core.printable import to_safe_line
-from overweave.core.protocols import call_ignoring_404
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.probing.service_tasks import PlacedService, find_tasks
-from overweave.overlay.probing.syn_probes import send_probes
-from overweave.overlay.probing.syn_verdicts import (
+from overweave.checks.gather import gather_facts
+from overweave.checks.probing.service_tasks import PlacedService, find_tasks
+from overweave.checks.probing.syn_probes import send_probes
+from overweave.checks.probing.syn_verdicts import (
     NOT_LISTENING,
     NotChecked,
     format_sorted_names,
     is_failed_verdict,
 )
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.session import Session
+from overweave.checks.probing.verdict import Verdict
+from overweave.core.errors import Refused, UsageError
+from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
+from overweave.core.protocols import call_ignoring_404
+from overweave.fleet.session import Session
 from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.swarm import services
 from overweave.remote.facts.swarm.services import ServicePort, SwarmService

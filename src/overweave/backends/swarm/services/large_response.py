@@ -7,13 +7,13 @@ import re
 from collections.abc import Sequence
 
 from overweave.agent.probe.replicas import LARGE_ANSWER_BYTES as LARGE_ANSWER_BYTES
+from overweave.checks.probing.syn_verdicts import NotChecked, combine_verdicts
+from overweave.checks.probing.verdict import Verdict
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, UsageError
 from overweave.core.frozen import frozen
 from overweave.core.ip import join_address_port
 from overweave.core.printable import to_safe_line
-from overweave.overlay.probing.syn_verdicts import NotChecked, combine_verdicts
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 
 from .site import SwarmSite
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import field
 
+from overweave.checks.probing.service_tasks import PlacedService
+from overweave.checks.probing.syn_verdicts import UNRESOLVED_NAME_TEXT, NotChecked, is_failed_verdict
+from overweave.checks.probing.verdict import Verdict
 from overweave.core.frozen import frozen
-from overweave.overlay.probing.service_tasks import PlacedService
-from overweave.overlay.probing.syn_verdicts import UNRESOLVED_NAME_TEXT, NotChecked, is_failed_verdict
-from overweave.overlay.probing.verdict import Verdict
 
 from .causes import CHECK_OVERLAY_HINT, MESH_MTU_HINT, NO_INGRESS_HINT, format_no_ipvs_hint
 from .large_response import STALLED_DETAIL

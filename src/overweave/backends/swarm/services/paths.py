@@ -4,20 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from overweave.checks.probing.service_tasks import PlacedService
+from overweave.checks.probing.syn_probes import Netns, SynProbe, SynRequest, SynResponse, SynResponses, Target
+from overweave.checks.probing.syn_verdicts import NotChecked, combine_verdicts, judge_name, judge_probes
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import list_heavy_check_peers
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
-from overweave.overlay.probing.service_tasks import PlacedService
-from overweave.overlay.probing.syn_probes import (
-    Netns,
-    SynProbe,
-    SynRequest,
-    SynResponse,
-    SynResponses,
-    Target,
-)
-from overweave.overlay.probing.syn_verdicts import NotChecked, combine_verdicts, judge_name, judge_probes
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import list_heavy_check_peers
 from overweave.remote.facts.swarm.services import ServicePort, ServiceTask
 
 from .clients import ClientNamespaces

@@ -10,14 +10,14 @@ from typing import Any
 
 from overweave.agent.probe.replicas import ANSWER_SECONDS, LARGE_ANSWER_BYTES, LARGE_PORT
 from overweave.agent.probe.replicas import PORT as PORT
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import list_heavy_check_peers
 from overweave.core.errors import ConnectionProblem, DeadlineExceeded, NoWayToPorts
 from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Clock, Engine, Reader
 from overweave.core.waiting import wait_until
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import list_heavy_check_peers
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.facts.swarm.services import inspect_service
 
 from . import matrix, temporary

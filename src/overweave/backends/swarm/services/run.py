@@ -7,17 +7,17 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from overweave.backends.swarm import ingress
+from overweave.checks.gather import gather_facts
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof import proof_target
+from overweave.checks.validate import provide_images_temporarily
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
 from overweave.core.waiting import holds_within
-from overweave.overlay.engines import python
-from overweave.overlay.engines.images import make_busybox_step, make_image_step
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.planning.anchor import find_running_anchors
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof import proof_target
-from overweave.overlay.session import Session
-from overweave.overlay.validate import provide_images_temporarily
+from overweave.fleet.session import Session
+from overweave.network.engines import python
+from overweave.network.engines.images import make_busybox_step, make_image_step
+from overweave.network.planning.anchor import find_running_anchors
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import callers, causes, large_response, probe

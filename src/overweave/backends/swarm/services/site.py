@@ -7,12 +7,12 @@ from collections.abc import Collection, Mapping
 from overweave.backends.swarm.endpoints import find_nat_addresses
 from overweave.backends.swarm.managers import require_manager
 from overweave.backends.swarm.preflight import swarm_nodes
+from overweave.checks.probing.syn_verdicts import NotChecked, is_failed_verdict
+from overweave.checks.probing.verdict import Verdict
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
-from overweave.overlay.probing.syn_verdicts import NotChecked, is_failed_verdict
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.underlay.addresses import require_advertise_addresses
+from overweave.network.underlay.addresses import require_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, READY
 

@@ -6,12 +6,12 @@ import contextlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
+from overweave.checks.proof.probes import build_probe_command
 from overweave.core.model import PROBE_LABEL
 from overweave.core.parallel import run_parallel
 from overweave.core.protocols import Clock, Engine, Json
 from overweave.core.waiting import wait_until
-from overweave.overlay.proof.probes import build_probe_command
-from overweave.overlay.session import Session
+from overweave.fleet.session import Session
 from overweave.remote.facts.base.parsing import require_text
 
 REPLICA_START_SECONDS = 60.0

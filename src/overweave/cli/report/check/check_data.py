@@ -6,10 +6,10 @@ from collections.abc import Iterable
 
 from overweave.agent.model.records import ACCEPTED, FAILED, KINDS, PASSED, Result
 from overweave.agent.model.visits import Visit
+from overweave.checks.check.reach import ReachMatrix
+from overweave.checks.check.verdict import CheckVerdict
 from overweave.cli.report import data
 from overweave.cli.report.serialise import JsonObject, build_json_report, pick_attributes
-from overweave.overlay.check.reach import ReachMatrix
-from overweave.overlay.check.verdict import CheckVerdict
 
 
 def verdict_to_json(result: CheckVerdict) -> JsonObject:

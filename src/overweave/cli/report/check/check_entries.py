@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from overweave.checks.check.causes.places import LAYER_BY_CAUSE
+from overweave.checks.check.failures import Failure, advise_fixing_first
+from overweave.checks.check.verdict import FIXES, AcceptedProblems, CheckVerdict
+from overweave.checks.proof.matrix import Matrix
 from overweave.cli.report import findings_text
 from overweave.cli.report.truncation import elide_middle, split_at_limit
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
-from overweave.overlay.check.causes.places import LAYER_BY_CAUSE
-from overweave.overlay.check.failures import Failure, advise_fixing_first
-from overweave.overlay.check.verdict import FIXES, AcceptedProblems, CheckVerdict
-from overweave.overlay.proof.matrix import Matrix
 
 FAILED, ACCEPTED = "FAILED", "ACCEPTED"
 MAX_LINES, MAX_DIFFERENCES, MAX_LINE_LENGTH = 3, 4, 2000

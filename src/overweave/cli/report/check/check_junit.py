@@ -11,11 +11,11 @@ from datetime import datetime
 from xml.etree.ElementTree import Element, SubElement
 
 from overweave.agent.model.records import ACCEPTED, FAILED, PASSED, PORTS
+from overweave.checks.check.verdict import CheckVerdict
 from overweave.cli.report.proof import junit
 from overweave.cli.report.truncation import split_at_limit
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
-from overweave.overlay.check.verdict import CheckVerdict
 
 from . import check_entries
 from .check_entries import CheckEntry

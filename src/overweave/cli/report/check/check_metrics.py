@@ -15,9 +15,9 @@ from overweave.agent.model.health import judge_visits
 from overweave.agent.model.records import ACCEPTED, FAILED, KINDS, PASSED, SUSPECT
 from overweave.agent.monitor.sites import list_site_figures, list_site_samples, shorten_url
 from overweave.agent.monitor.state import MAX_SERIES, METRIC_HELP, count_project_problems
+from overweave.checks.check.verdict import CheckVerdict
 from overweave.cli.report.proof.prometheus import Sample, format_textfile
 from overweave.core.findings import Severity
-from overweave.overlay.check.verdict import CheckVerdict
 
 SHARED_WITH_MONITOR = (
     "healthy",

@@ -5,13 +5,13 @@ from __future__ import annotations
 from datetime import datetime
 
 from overweave.agent.model.records import ACCEPTED, FAILED, PASSED
+from overweave.checks.check.reach import ReachMatrix
+from overweave.checks.check.verdict import CheckVerdict
+from overweave.checks.proof.matrix import Matrix
 from overweave.cli.report import findings_text
 from overweave.cli.report.proof.html import render_proof_page
 from overweave.cli.report.truncation import split_at_limit
 from overweave.core.printable import to_safe_line
-from overweave.overlay.check.reach import ReachMatrix
-from overweave.overlay.check.verdict import CheckVerdict
-from overweave.overlay.proof.matrix import Matrix
 
 from . import check_entries, check_reach
 

@@ -11,10 +11,10 @@ from rich.cells import cell_len
 from rich.text import Text
 
 from overweave.agent.check.measurements import DISCARD_PORT
+from overweave.checks.check.reach import ReachCell, ReachGroup, ReachMatrix
 from overweave.cli.report.proof.matrix import BAD_STYLE, CORNER_LABEL, GOOD_STYLE
 from overweave.cli.report.truncation import render_json_only_count
 from overweave.core.printable import to_safe_line
-from overweave.overlay.check.reach import ReachCell, ReachGroup, ReachMatrix
 
 TITLE = "Who reaches whom, at which TCP ports"
 OPEN, CLOSED, FAILED = "open", "closed", "failed"

@@ -8,10 +8,10 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from overweave.agent.model.records import ACCEPTED, FAILED, PASSED
+from overweave.checks.check.verdict import CheckVerdict
 from overweave.cli.report import findings_text
 from overweave.cli.report.terminal import HangingLine, width
 from overweave.cli.report.truncation import render_omitted_count
-from overweave.overlay.check.verdict import CheckVerdict
 
 from . import check_entries, check_reach
 

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from overweave.checks.proof.matrix import Matrix
 from overweave.cli.report.serialise import JsonObject, pick_attributes
 from overweave.cli.report.terminal import summarize
 from overweave.core.compose import ComposeProject
 from overweave.core.wording import join_first_items
-from overweave.overlay.proof.matrix import Matrix
 
 
 def render_next_commands(projects: Iterable[ComposeProject]) -> Iterator[Text]:

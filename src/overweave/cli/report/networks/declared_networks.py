@@ -7,12 +7,12 @@ from collections.abc import Mapping, Sequence
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from overweave.checks.proof.matrix import Matrix
 from overweave.cli.report import data, plan_text
 from overweave.cli.report.serialise import JsonObject, pick_attributes, to_json_value
-from overweave.networks.declared.network_changes import NetworkDrift
-from overweave.networks.declared.plan import Reconciliation
-from overweave.overlay.planning import anchor
-from overweave.overlay.proof.matrix import Matrix
+from overweave.deploy.declared.network_changes import NetworkDrift
+from overweave.deploy.declared.plan import Reconciliation
+from overweave.network.planning import anchor
 
 
 def render_reconciliation(reconciliation: Reconciliation, host_order: Sequence[str]) -> RenderableType:

@@ -15,8 +15,8 @@ from overweave.cli.report.terminal import HangingLine, create_plain_table
 from overweave.cli.report.truncation import render_omitted_count, split_at_limit
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
-from overweave.networks.flows.model import Flow, FlowParty, NetworkFlows, sum_flows_by_name
-from overweave.networks.flows.suggest import SelectorKeys, suggest_policy
+from overweave.traffic.flows.model import Flow, FlowParty, NetworkFlows, sum_flows_by_name
+from overweave.traffic.flows.suggest import SelectorKeys, suggest_policy
 
 MAX_ROWS, MAX_LEFT_OUT_COMMENTS = 100, 10
 CONNTRACK_SCOPE = "open connections, and those that ended within about two minutes"

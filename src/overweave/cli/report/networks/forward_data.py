@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from overweave.cli.report.serialise import JsonObject, build_json_report
-from overweave.networks.forward.serve import PortForward
+from overweave.traffic.forward.serve import PortForward
 
 
 def forward_to_json(forward: PortForward) -> JsonObject:

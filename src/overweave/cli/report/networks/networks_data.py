@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from overweave.cli.report.serialise import JsonObject, build_json_report, dataclass_to_json, to_json_value
-from overweave.networks.model import HostTree, NetworkRow, NetworksOverview, NetworkTree
+from overweave.traffic.networks.model import HostTree, NetworkRow, NetworksOverview, NetworkTree
 
 
 def networks_to_json(result: NetworksOverview) -> JsonObject:

@@ -13,7 +13,7 @@ from overweave.cli.report.terminal import apply_hanging_indent, create_plain_tab
 from overweave.cli.report.truncation import format_nodeset
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
-from overweave.networks.model import NetworkPresence, NetworkRow, NetworksOverview
+from overweave.traffic.networks.model import NetworkPresence, NetworkRow, NetworksOverview
 
 from .networks_tree import HostTreeRenderer, hides_anchors
 

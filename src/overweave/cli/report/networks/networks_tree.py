@@ -10,7 +10,7 @@ from rich.tree import Tree
 from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.core.model import IDLE_PREFIXES
 from overweave.core.wording import format_count
-from overweave.networks.model import (
+from overweave.traffic.networks.model import (
     Device,
     HostTree,
     NetworkTree,

@@ -16,10 +16,10 @@ from importlib import resources
 from typing import Any
 
 from overweave import __version__
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import UNDERLAY_CHECKS, Cause, Matrix, PairResult, PairState
 from overweave.core.printable import to_safe_line
 from overweave.core.render import render_template_text
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import UNDERLAY_CHECKS, Cause, Matrix, PairResult, PairState
 
 from .numbers import (
     TroubleCounts,

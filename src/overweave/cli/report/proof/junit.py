@@ -12,9 +12,9 @@ from itertools import permutations
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from overweave.agent.model.records import PASSED
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import UNDERLAY_CHECKS, Matrix
 from overweave.core.printable import MAX_UNTRUSTED_LENGTH, to_safe_line
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import UNDERLAY_CHECKS, Matrix
 from overweave.remote.audit import format_timestamp
 
 from .numbers import sanitise_measurement

@@ -16,6 +16,18 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from overweave.agent.model.records import FAILED
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import (
+    EGRESS_STATES,
+    MAX_FULL_MESH_HOSTS,
+    RING_PEER_COUNT,
+    UNMEASURED,
+    Cause,
+    Matrix,
+    PairResult,
+    PairState,
+    format_verdict_detail,
+)
 from overweave.cli.report.terminal import apply_hanging_indent, create_plain_table
 from overweave.cli.report.truncation import (
     format_host_names,
@@ -27,18 +39,6 @@ from overweave.core.grouping import group_by_key
 from overweave.core.not_asked import format_not_asked
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count, join_first_items
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import (
-    EGRESS_STATES,
-    MAX_FULL_MESH_HOSTS,
-    RING_PEER_COUNT,
-    UNMEASURED,
-    Cause,
-    Matrix,
-    PairResult,
-    PairState,
-    format_verdict_detail,
-)
 
 from .numbers import (
     TroubleCounts,

@@ -9,7 +9,7 @@ import math
 from collections import Counter
 from itertools import permutations
 
-from overweave.overlay.proof.matrix import Matrix, PairResult, PairState
+from overweave.checks.proof.matrix import Matrix, PairResult, PairState
 
 
 def sanitise_measurement(value: float | None) -> float | None:

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 
 from overweave.agent.model.records import FAILED, PASSED
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import Matrix
 from overweave.core.printable import to_safe_line
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import Matrix
 
 from .numbers import sanitise_measurement
 

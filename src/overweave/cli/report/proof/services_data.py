@@ -10,9 +10,9 @@ from overweave.backends.swarm.services.matrix import (
     UserServiceResult,
     UserServicesProof,
 )
+from overweave.checks.probing.syn_verdicts import NotChecked
+from overweave.checks.probing.verdict import Verdict
 from overweave.cli.report.serialise import JsonObject, build_json_report, pick_attributes
-from overweave.overlay.probing.syn_verdicts import NotChecked
-from overweave.overlay.probing.verdict import Verdict
 
 
 def service_proof_to_json(result: ServiceProof) -> JsonObject:

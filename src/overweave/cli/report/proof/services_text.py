@@ -15,11 +15,11 @@ from overweave.backends.swarm.services.matrix import (
     UserServiceResult,
     UserServicesProof,
 )
+from overweave.checks.probing.syn_verdicts import NotChecked, format_sorted_names, is_failed_verdict
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import format_verdict_detail
 from overweave.cli.report.terminal import create_plain_table
 from overweave.core.wording import format_count
-from overweave.overlay.probing.syn_verdicts import NotChecked, format_sorted_names, is_failed_verdict
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import format_verdict_detail
 
 SMALL_CALLS_NOTE = (
     "note: these calls are small; --get PORT/PATH fetches a large answer through the routing mesh"

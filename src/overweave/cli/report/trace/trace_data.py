@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from overweave.cli.report import data
 from overweave.cli.report.serialise import JsonObject, build_json_report, pick_attributes, to_json_value
-from overweave.networks.trace.find_container import ResolvedAlias
-from overweave.networks.trace.model import ForbiddenPacket, Hop, ServiceCalls, Trace, TracedPath
-from overweave.networks.trace.port import PortCheck
+from overweave.traffic.trace.find_container import ResolvedAlias
+from overweave.traffic.trace.model import ForbiddenPacket, Hop, ServiceCalls, Trace, TracedPath
+from overweave.traffic.trace.port import PortCheck
 
 from .trace_port import describe_port_check
 from .trace_text import format_trace_verdict

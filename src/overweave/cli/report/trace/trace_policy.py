@@ -6,8 +6,8 @@ import re
 
 from overweave.agent.model.policy import ICMP
 from overweave.cli.report import cuts
-from overweave.networks.trace.model import ForbiddenPacket, Trace
 from overweave.remote.steps import abbreviate_names
+from overweave.traffic.trace.model import ForbiddenPacket, Trace
 
 
 def describe_forbidden_packet(forbidden: ForbiddenPacket) -> str:

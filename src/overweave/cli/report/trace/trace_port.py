@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from overweave.checks.probing.syn_probes import CLOSED
+from overweave.checks.probing.syn_verdicts import MAX_LISTED_NAMES, format_sorted_names
 from overweave.core.grouping import group_by_key
-from overweave.networks.trace.find_container import ResolvedAlias
-from overweave.networks.trace.model import Translation
-from overweave.networks.trace.port import TCP, PortCheck
-from overweave.overlay.probing.syn_probes import CLOSED
-from overweave.overlay.probing.syn_verdicts import MAX_LISTED_NAMES, format_sorted_names
+from overweave.traffic.trace.find_container import ResolvedAlias
+from overweave.traffic.trace.model import Translation
+from overweave.traffic.trace.port import TCP, PortCheck
 
 
 def describe_alias(alias: ResolvedAlias) -> Iterator[str]:

@@ -11,7 +11,7 @@ from xml.sax.saxutils import escape
 from overweave.cli.report.svg import build_svg_document, escape_svg_text
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.networks.trace.model import Hop, HopKind, NamespaceRef, Trace, TracedPath
+from overweave.traffic.trace.model import Hop, HopKind, NamespaceRef, Trace, TracedPath
 
 from .trace_policy import describe_forbidden_packet
 from .trace_port import describe_alias, describe_port_check, describe_translations

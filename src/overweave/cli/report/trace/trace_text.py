@@ -10,11 +10,11 @@ from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.text import Text
 
+from overweave.checks.probing.syn_verdicts import is_failed_verdict
 from overweave.cli.report.terminal import HangingLine
 from overweave.core.frozen import frozen
-from overweave.networks.trace.echo import EchoResult
-from overweave.networks.trace.model import Hop, HopKind, NamespaceRef, ServiceCalls, Trace, TracedPath
-from overweave.overlay.probing.syn_verdicts import is_failed_verdict
+from overweave.traffic.trace.echo import EchoResult
+from overweave.traffic.trace.model import Hop, HopKind, NamespaceRef, ServiceCalls, Trace, TracedPath
 
 from .trace_policy import describe_forbidden_packet, format_policy_verdict
 from .trace_port import describe_alias, describe_port_check, describe_translations, format_port_verdict

@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from overweave.agent.model.records import FAILED
+from overweave.checks.watch.board import Event, EventLevel, FleetView, WatchedHost
 from overweave.cli.report.serialise import JsonObject, build_json_report, pick_attributes
-from overweave.overlay.watch.board import Event, EventLevel, FleetView, WatchedHost
 
 
 def event_to_json(event: Event) -> JsonObject:

@@ -14,6 +14,7 @@ from rich.cells import cell_len
 from rich.text import Text
 
 from overweave.agent.model.records import KINDS, Result
+from overweave.checks.watch.board import NOT_HEALTHY, FleetView, WatchedHost
 from overweave.cli.report.proof.matrix import (
     BAD_STYLE,
     CORNER_LABEL,
@@ -23,7 +24,6 @@ from overweave.cli.report.proof.matrix import (
 )
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
-from overweave.overlay.watch.board import NOT_HEALTHY, FleetView, WatchedHost
 
 MIN_STATE_WIDTH = len("  FAILED egress")
 """The minimum width of the last column."""

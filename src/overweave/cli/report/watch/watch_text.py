@@ -9,12 +9,12 @@ from datetime import datetime
 from rich.text import Text
 
 from overweave.agent.model.records import FAILED, PLACEMENT, REMOTE_PORT, VISITS, Result
+from overweave.checks.watch.board import Event, EventLevel, FleetView, SampleSource
 from overweave.cli.report.proof.matrix import BAD_STYLE, GOOD_STYLE, MAX_NAME_LENGTH, WARNING_STYLE
 from overweave.cli.report.truncation import format_host_ranges
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
-from overweave.overlay.watch.board import Event, EventLevel, FleetView, SampleSource
 
 from .watch_matrix import render_watch_matrix
 

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 import pytest
 from tests.contract.fakes import make_consul_snapshot
 from tests.unit.backends.cluster_store.backup.test_snapshot import CAPTURED_SNAPSHOT
-from tests.unit.overlay.doctor.overlay import NETWORK, make_store_tree
+from tests.unit.checks.doctor.overlay import NETWORK, make_store_tree
 
 from overweave.backends.cluster_store.backup import file as backup_file
 from overweave.backends.cluster_store.backup.format import (

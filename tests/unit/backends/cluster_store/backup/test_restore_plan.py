@@ -9,7 +9,7 @@ import pytest
 from tests.contract.fakes import make_consul_snapshot
 from tests.golden.site import inventory_of
 from tests.golden.test_plans import make_deployed_site
-from tests.unit.overlay.doctor.overlay import (
+from tests.unit.checks.doctor.overlay import (
     NETWORK,
     OVERLAY_NAMESPACE,
     VXLAN,

@@ -7,12 +7,12 @@ from datetime import timedelta
 
 import pytest
 from tests.golden.site import NOW
-from tests.unit.overlay.doctor.overlay import Overlay
+from tests.unit.checks.doctor.overlay import Overlay
 
 from overweave.backends.cluster_store.certificates import parse_certificate
 from overweave.backends.cluster_store.doctor.maintenance import check_certificate_expiry
+from overweave.checks.doctor.places import locate_containers
 from overweave.core.findings import Severity
-from overweave.overlay.doctor.places import locate_containers
 
 
 def list_findings_after_days(days, change=lambda issuer: issuer):

@@ -9,7 +9,7 @@ from tests.golden.test_plans import make_deployed_site
 from overweave.backends.cluster_store.preflight.engine import check_store_support
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.errors import FleetError
-from overweave.overlay.deployment_plan import plan_deployment
+from overweave.deploy.plan import plan_deployment
 from overweave.remote.journal import find_logged_causes
 
 

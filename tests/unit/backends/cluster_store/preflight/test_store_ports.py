@@ -8,7 +8,7 @@ import pytest
 from tests.golden.site import Site, inventory_of
 
 from overweave.backends.cluster_store.preflight.store import check_port_collisions
-from overweave.overlay.required_ports import plan_port_listeners
+from overweave.network.required_ports import plan_port_listeners
 from overweave.remote.facts.between.report import Port
 
 GRPC = Port("tcp", 8503)

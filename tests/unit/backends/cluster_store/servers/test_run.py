@@ -16,7 +16,7 @@ from overweave.backends.cluster_store.servers.run import (
 from overweave.cli.execution import fleet as choice
 from overweave.core.errors import Refused, UsageError
 from overweave.inventory import load
-from overweave.overlay.planning.roles import require_host_in_fleet
+from overweave.network.planning.roles import require_host_in_fleet
 
 SERVERS_WITH_HOST5 = (*SERVERS, "host5")
 

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 from tests.unit.backends.swarm.test_endpoints import replace_host_facts
-from tests.unit.overlay.doctor.overlay import address
-from tests.unit.overlay.doctor.swarmed import NETWORK, SwarmOverlay, make_swarm_attachment
+from tests.unit.checks.doctor.overlay import address
+from tests.unit.checks.doctor.swarmed import NETWORK, SwarmOverlay, make_swarm_attachment
 
 from overweave.backends.swarm.doctor.networks import check_attachments
+from overweave.checks.doctor.endpoints import check_duplicate_addresses
+from overweave.checks.doctor.places import locate_containers
 from overweave.core.model import ANCHOR_LABEL
-from overweave.overlay.doctor.endpoints import check_duplicate_addresses
-from overweave.overlay.doctor.places import locate_containers
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.swarm.contents import ContainerAttachment, SwarmContents
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.unit.overlay.doctor.overlay import make_link
-from tests.unit.overlay.doctor.swarmed import DEVICE, SWARM_NAMESPACE, VNI, SwarmOverlay
+from tests.unit.checks.doctor.overlay import make_link
+from tests.unit.checks.doctor.swarmed import DEVICE, SWARM_NAMESPACE, VNI, SwarmOverlay
 from tests.unit.sessions import FakeSessionFleet
 
 from overweave.backends.swarm.doctor.bring_back import plan_stray_rejoin

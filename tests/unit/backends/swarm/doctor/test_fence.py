@@ -3,12 +3,12 @@
 from dataclasses import replace
 
 import pytest
-from tests.unit.overlay.doctor.swarmed import SwarmOverlay
+from tests.unit.checks.doctor.swarmed import SwarmOverlay
 
 from overweave.backends.swarm.doctor.fence import check_fences
+from overweave.checks.doctor.places import locate_containers
 from overweave.core.findings import Severity
-from overweave.overlay.doctor.places import locate_containers
-from overweave.overlay.planning.fence import (
+from overweave.network.planning.fence import (
     RemoveFence,
     plan_fence_opening,
     plan_fence_upkeep,

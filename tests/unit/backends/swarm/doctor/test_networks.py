@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.unit.overlay.doctor.swarmed import SwarmOverlay
+from tests.unit.checks.doctor.swarmed import SwarmOverlay
 
 from overweave.backends.swarm.doctor import networks
-from overweave.overlay.doctor.places import locate_containers
+from overweave.checks.doctor.places import locate_containers
 from overweave.remote.facts.docker.engine import parse_network
 from overweave.remote.steps import RestartEngine
 

@@ -7,12 +7,12 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from tests.unit.overlay.doctor.overlay import Overlay, address, vtep
-from tests.unit.overlay.doctor.swarmed import NETWORK, SwarmOverlay, make_swarm_attachment
-from tests.unit.overlay.preflight.test_machines import HEALTHY_MACHINE, machine_with_firewall
+from tests.unit.checks.doctor.overlay import Overlay, address, vtep
+from tests.unit.checks.doctor.swarmed import NETWORK, SwarmOverlay, make_swarm_attachment
+from tests.unit.checks.preflight.test_machines import HEALTHY_MACHINE, machine_with_firewall
 
 from overweave.backends.swarm.preflight.swarm_nodes import UNAVAILABLE_IMPACT
-from overweave.overlay.doctor.checks import run_doctor_checks
+from overweave.checks.doctor.checks import run_doctor_checks
 from overweave.remote.facts.store.records import EndpointRecord
 from overweave.remote.facts.swarm.certificate import NodeCertificate
 from overweave.remote.facts.swarm.contents import AssignedAddresses

@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from tests.golden.site import Site, inventory_of
-from tests.unit.overlay.doctor.overlay import Overlay, address, mac, make_fdb_entry, make_link, vtep
-from tests.unit.overlay.doctor.swarmed import (
+from tests.unit.checks.doctor.overlay import Overlay, address, mac, make_fdb_entry, make_link, vtep
+from tests.unit.checks.doctor.swarmed import (
     DEVICE,
     NETWORK,
     SWARM_NAMESPACE,
@@ -19,11 +19,11 @@ from tests.unit.overlay.doctor.swarmed import (
 )
 
 from overweave.backends.swarm.doctor import swarm
+from overweave.checks.doctor.checks import run_doctor_checks
+from overweave.checks.doctor.fault import FAULT_GRACE_SECONDS
+from overweave.checks.doctor.plan import plan_repair
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.findings import Severity
-from overweave.overlay.doctor.checks import run_doctor_checks
-from overweave.overlay.doctor.fault import FAULT_GRACE_SECONDS
-from overweave.overlay.doctor.plan import plan_repair
 from overweave.remote.facts.net.namespaces import Namespace
 from overweave.remote.facts.store.records import EndpointRecord
 from overweave.remote.facts.swarm.certificate import NodeCertificate

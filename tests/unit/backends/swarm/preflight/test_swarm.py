@@ -15,12 +15,12 @@ from overweave.backends.swarm.preflight.swarm import (
     check_settings_supported,
     check_stack_names,
 )
+from overweave.checks.preflight import checks as everything
 from overweave.core.declared_networks import COMPOSE_LABEL, DECLARED_NETWORK_LABEL, STACK_LABEL
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.findings import Severity
 from overweave.core.names import SWARM_NAME_RULE
-from overweave.overlay.preflight import checks as everything
-from overweave.overlay.required_ports import list_required_ports, plan_port_listeners
+from overweave.network.required_ports import list_required_ports, plan_port_listeners
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 
 SWARM = {"backend": "swarm", "store": {}}

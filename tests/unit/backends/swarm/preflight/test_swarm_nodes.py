@@ -15,9 +15,9 @@ from overweave.backends.swarm.preflight.swarm_nodes import (
     check_containers_can_start,
     check_node_addresses,
 )
-from overweave.overlay.planning.anchor import plan_anchors
-from overweave.overlay.preflight import identity
-from overweave.overlay.preflight.checks import run_preflight_checks
+from overweave.checks.preflight import identity
+from overweave.checks.preflight.checks import run_preflight_checks
+from overweave.network.planning.anchor import plan_anchors
 from overweave.remote.facts.net.interfaces import Interface, Interfaces
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 

@@ -15,7 +15,7 @@ from overweave.backends.swarm.services.matrix import (
     judge_round_robin,
     judge_virtual_address,
 )
-from overweave.overlay.probing.verdict import Verdict
+from overweave.checks.probing.verdict import Verdict
 
 NODES = {"n1": "a", "n2": "b", "n3": "c"}
 OK = Verdict(True, "3 hosts answer")

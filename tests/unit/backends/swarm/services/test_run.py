@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 from tests.unit import sessions
-from tests.unit.overlay.doctor.swarmed import SwarmOverlay
+from tests.unit.checks.doctor.swarmed import SwarmOverlay
 
 from overweave.backends.swarm.managers import require_manager
 from overweave.backends.swarm.services import run as services_run
 from overweave.backends.swarm.services.site import SwarmSite
+from overweave.checks.probing.syn_verdicts import is_failed_verdict
+from overweave.checks.probing.verdict import Verdict
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Fleet
-from overweave.overlay.probing.syn_verdicts import is_failed_verdict
-from overweave.overlay.probing.verdict import Verdict
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 

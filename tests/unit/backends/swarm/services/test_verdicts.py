@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 
 from overweave.backends.swarm.services.large_response import judge_answer
-from overweave.overlay.probing.service_tasks import PlacedService
-from overweave.overlay.probing.syn_probes import CLOSED, OPEN, SynProbe
-from overweave.overlay.probing.syn_verdicts import (
+from overweave.checks.probing.service_tasks import PlacedService
+from overweave.checks.probing.syn_probes import CLOSED, OPEN, SynProbe
+from overweave.checks.probing.syn_verdicts import (
     NotChecked,
     combine_verdicts,
     is_failed_verdict,
     judge_name,
     judge_probes,
 )
-from overweave.overlay.probing.verdict import Verdict
+from overweave.checks.probing.verdict import Verdict
 from overweave.remote.facts.swarm.services import ServiceTask, SwarmService
 
 WEB = PlacedService(SwarmService("web", tasks=(ServiceTask("a", "n1"), ServiceTask("b", "n2"))))

@@ -28,11 +28,11 @@ from tests.unit.cli.report.proof.test_html import ParsedPage
 from overweave.agent.model.health import UNANSWERED
 from overweave.agent.model.visits import Answer, Visit
 from overweave.agent.monitor import state
+from overweave.checks.proof.matrix import EncryptionTraffic, IsolationResult
 from overweave.cli.report.check import check_junit, check_metrics, check_page, check_text
 from overweave.cli.report.proof import prometheus
 from overweave.cli.report.terminal import SafeConsole
 from overweave.core.findings import error
-from overweave.overlay.proof.matrix import EncryptionTraffic, IsolationResult
 
 
 def render_verdict_text(verdict):

@@ -25,10 +25,10 @@ from overweave.agent.model.records import (
     ProbeSettings,
     Result,
 )
+from overweave.checks.check.failures import group_failures
+from overweave.checks.check.reach import build_reach_matrix
+from overweave.checks.probing.check_probes import ProbeOutcome, sample_uncovered_groups
 from overweave.cli.report.check import check_data, check_reach
-from overweave.overlay.check.failures import group_failures
-from overweave.overlay.check.reach import build_reach_matrix
-from overweave.overlay.probing.check_probes import ProbeOutcome, sample_uncovered_groups
 
 WEB = Endpoint("w", "host1", "web", address="10.0.1.2", policy="p", terms=("label:role", "label:role=web"))
 DB = Endpoint("d", "host2", "db", address="10.0.2.2", policy="p", terms=("name:db",))

@@ -11,14 +11,8 @@ from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 from tests.unit.cli.report.fleets import HOSTILE_STRINGS, REPORT_TIME
 
-from overweave.cli.report import data
-from overweave.cli.report.proof import matrix as matrix_text
-from overweave.cli.report.proof.html import render_proof_page
-from overweave.cli.report.proof.junit import format_proof_junit
-from overweave.cli.report.proof.prometheus import format_proof_metrics
-from overweave.cli.report.terminal import SafeConsole
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import (
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import (
     OVERLAY_CHECKS,
     UNDERLAY_CHECKS,
     Cause,
@@ -28,6 +22,12 @@ from overweave.overlay.proof.matrix import (
     PairResult,
     VxlanEvidence,
 )
+from overweave.cli.report import data
+from overweave.cli.report.proof import matrix as matrix_text
+from overweave.cli.report.proof.html import render_proof_page
+from overweave.cli.report.proof.junit import format_proof_junit
+from overweave.cli.report.proof.prometheus import format_proof_metrics
+from overweave.cli.report.terminal import SafeConsole
 
 WORD = st.sampled_from(HOSTILE_STRINGS) | st.text(st.characters(codec=None), max_size=8)
 HOST = st.sampled_from(["a", "b", "c"]) | WORD

@@ -22,8 +22,8 @@ from tests.unit.cli.report.fleets import (
     make_two_fault_proof,
 )
 
+from overweave.checks.proof.matrix import IsolationResult, Matrix
 from overweave.cli.report.proof.junit import format_proof_junit
-from overweave.overlay.proof.matrix import IsolationResult, Matrix
 
 ELEMENTS = {
     "testsuites": ({"name", "time", "tests", "failures", "errors"}, {"testsuite"}),

@@ -21,11 +21,8 @@ from tests.unit.cli.report.fleets import (
     make_two_fault_proof,
 )
 
-from overweave.cli.report.proof import matrix as matrix_text
-from overweave.cli.report.proof.numbers import get_cell_label
-from overweave.cli.report.terminal import SafeConsole
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import (
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import (
     OVERLAY_CHECKS,
     Cause,
     EncryptionTraffic,
@@ -34,6 +31,9 @@ from overweave.overlay.proof.matrix import (
     PairResult,
     PairState,
 )
+from overweave.cli.report.proof import matrix as matrix_text
+from overweave.cli.report.proof.numbers import get_cell_label
+from overweave.cli.report.terminal import SafeConsole
 
 GOLDEN = Path(__file__).parents[1] / "golden"
 

@@ -18,9 +18,9 @@ from tests.unit.cli.report.fleets import (
     make_two_fault_proof,
 )
 
+from overweave.checks.probing.verdict import Verdict
+from overweave.checks.proof.matrix import Matrix, PairResult
 from overweave.cli.report.proof.prometheus import METRICS, format_proof_metrics
-from overweave.overlay.probing.verdict import Verdict
-from overweave.overlay.proof.matrix import Matrix, PairResult
 
 
 def collect_proof_metrics(result):

@@ -8,9 +8,9 @@ from dataclasses import replace
 from tests.unit.backends.swarm.services.test_matrix import make_service_proof
 
 from overweave.backends.swarm.services.matrix import MESH_PORT, VIRTUAL_ADDRESS
+from overweave.checks.probing.syn_verdicts import NotChecked
 from overweave.cli.report import text
 from overweave.cli.report.proof import services_data, services_text
-from overweave.overlay.probing.syn_verdicts import NotChecked
 
 EXPECTED_TEXT = """\
 from  round robin  virtual address  host port  mesh port

@@ -8,7 +8,7 @@ import xml.etree.ElementTree as ET
 from dataclasses import replace
 
 import pytest
-from tests.unit.networks.trace.sides import (
+from tests.unit.traffic.trace.sides import (
     HOSTS_BY_ADDRESS,
     OVERLAY,
     mac,
@@ -19,7 +19,7 @@ from tests.unit.networks.trace.sides import (
     make_trace_end,
     with_link,
 )
-from tests.unit.networks.trace.test_build import (
+from tests.unit.traffic.trace.test_build import (
     ECHO_LOST,
     ECHO_OK,
     ECHO_SMALL_ONLY,
@@ -31,19 +31,19 @@ from tests.unit.networks.trace.test_build import (
 
 from overweave.cli.report.terminal import SafeConsole
 from overweave.cli.report.trace import trace_data, trace_svg, trace_text
-from overweave.networks.trace.build import (
+from overweave.remote.facts.docker.containers import ContainerEndpoint
+from overweave.remote.facts.net.namespaces import FdbEntry
+from overweave.traffic.trace.build import (
     add_capture_results,
     add_echo_results,
     identify_shared_network,
     trace_path,
 )
-from overweave.networks.trace.capture import Capture
-from overweave.networks.trace.common_network import find_shared_endpoints
-from overweave.networks.trace.echo import EchoCount, EchoResult
-from overweave.networks.trace.model import Trace, Translation
-from overweave.networks.trace.translations import mark_diverted_target
-from overweave.remote.facts.docker.containers import ContainerEndpoint
-from overweave.remote.facts.net.namespaces import FdbEntry
+from overweave.traffic.trace.capture import Capture
+from overweave.traffic.trace.common_network import find_shared_endpoints
+from overweave.traffic.trace.echo import EchoCount, EchoResult
+from overweave.traffic.trace.model import Trace, Translation
+from overweave.traffic.trace.translations import mark_diverted_target
 
 WRONG_VTEP_OVERLAY = make_overlay_with(1, forwarding=(FdbEntry(mac(2), "vxlan0", "10.0.0.3", True),))
 BROKEN_TRACE = make_trace(ECHO_LOST, ECHO_LOST, first=make_side(1, overlay=WRONG_VTEP_OVERLAY))

@@ -11,10 +11,10 @@ import pytest
 
 from overweave.agent.model.records import FAILED, REACH, REMOTE_PORT, TO_FLEET, Result
 from overweave.agent.monitor.state import MonitorState
+from overweave.checks.watch.board import Board, Event, EventLevel, Sample, SampleSource
 from overweave.cli.commands.watch import parse_since_option
 from overweave.cli.report.watch import watch_data, watch_text
 from overweave.core.errors import UsageError
-from overweave.overlay.watch.board import Board, Event, EventLevel, Sample, SampleSource
 
 NOON = datetime(2026, 3, 2, 12)
 NOW = NOON.timestamp()

@@ -7,10 +7,10 @@ import subprocess
 from dataclasses import replace
 
 import pytest
-from tests.unit.overlay.doctor.swarmed import SwarmOverlay
+from tests.unit.checks.doctor.swarmed import SwarmOverlay
 
 from overweave.core.findings import Severity
-from overweave.overlay.engines import dead_engine
+from overweave.network.engines import dead_engine
 from overweave.remote.facts.docker.engine import DaemonJson
 from overweave.remote.facts.docker.engine_death import CRASH_LOG_QUERY, EngineCrash, parse_engine_crash
 

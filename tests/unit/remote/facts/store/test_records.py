@@ -6,7 +6,7 @@ import json
 from ipaddress import IPv4Network
 
 import pytest
-from tests.unit.overlay.doctor.overlay import NETWORK, make_store_tree
+from tests.unit.checks.doctor.overlay import NETWORK, make_store_tree
 
 from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.remote.facts.store.records import (

@@ -1,0 +1,250 @@
+"""Addresses, MACs and names that several containers have."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from ipaddress import IPv4Address
+
+from overweave.checks.probing.syn_verdicts import format_sorted_names
+from overweave.core.findings import error, warning
+from overweave.core.grouping import group_by_key
+from overweave.core.model import ANCHOR_LABEL
+from overweave.core.printable import to_safe_line
+from overweave.fleet.networks import list_networks
+from overweave.fleet.session import Session
+from overweave.network.planning import pins
+from overweave.remote.facts.docker.attachments import Attachment, inspect_aliases
+from overweave.remote.facts.live import Live
+from overweave.remote.steps import HoldAddresses, RejoinNetwork
+
+from .fault import Fault
+from .places import ContainerPlace, Places
+
+NEARLY_FULL_SHARE = 0.8
+"""From this share of a subnet's addresses on, doctor warns."""
+RETURNING_HOST_HINT = (
+    "; if that host does come back, stop its engine, remove /var/lib/docker/network/files/local-kv.db, and "
+    "start it: otherwise no container can join there"
+)
+"""Measured on 20.10.5: the engine remembers the endpoint, fails to restore it, and then every join fails."""
+
+
+def check_duplicate_addresses(live: Live, places: Places) -> Iterator[Fault]:
+    """Report containers that share an IP address, with repair steps that give them new ones. A user's
+    fixed address stays, else a pinned one, and else that of the oldest container."""
+    for (_, address), holders in group_by_key((place.key, place) for place in places.live.values()).items():
+        if len(holders) < 2 or not address:
+            continue
+        free = [p for p in holders if not p.attachment.fixed or is_swarm_anchor(live, p.host, p.attachment)]
+        keeper, *others = sorted(
+            holders, key=lambda p: (p in free, has_pin(live, p), p.attachment.created, p.host)
+        )
+        holder_names = " and ".join(f"{p.attachment.container} on {p.host}" for p in (keeper, *others))
+        message = f"{address} on {keeper.attachment.network_name} is the address of {holder_names}"
+        reservation = plan_address_reservation(live, keeper.attachment.network, (address,), message)
+        # Without the reservation, a pinned container would get the same address again.
+        movable = [p for p in others if p in free or (reservation and has_pin(live, p))]
+        steps = tuple(
+            make_rejoin_step(p, message, reservation, is_pinned=has_pin(live, p), takes_any=p in free)
+            for p in movable
+        )
+        fix = (
+            f"`overweave repair` gives {', '.join(p.attachment.container for p in movable)} another, after "
+            "asking"
+            if len(movable) == len(others)
+            else "both have it as a fixed address: change one of them"
+        )
+        matters = "hosts disagree about which of them has it (moby#33402)"
+        yield Fault(error("endpoints.duplicate", message, matters=matters, fix=fix), steps)
+
+
+def check_duplicate_macs(live: Live, places: Places) -> Iterator[Fault]:
+    return report_duplicate_macs(places.live.values())
+
+
+def report_duplicate_macs(containers: Iterable[ContainerPlace]) -> Iterator[Fault]:
+    """Report containers that share a MAC but have different addresses. Those with the same address have a
+    finding of their own."""
+    by_mac = group_by_key(((p.attachment.network, p.attachment.mac), p) for p in containers)
+    for (_, mac), holders in by_mac.items():
+        if not mac or len({place.attachment.address for place in holders}) < 2:
+            continue
+        holder_names = " and ".join(f"{p.attachment.container} on {p.host}" for p in holders)
+        message = f"{mac} on {holders[0].attachment.network_name} is the MAC of {holder_names}"
+        matters = "packets for one of them go to the other; their FDB entries were not checked"
+        fix = "recreate one of them without `--mac-address`, or Compose's `mac_address`"
+        yield Fault(error("endpoints.mac", message, matters=matters, fix=fix))
+
+
+def check_gateway_conflicts(live: Live, places: Places) -> Iterator[Fault]:
+    """Report containers that have the address of their network's gateway."""
+    for place in places.live.values():
+        attachment = place.attachment
+        network = live.networks.get(attachment.network)
+        if network is None or attachment.address not in {s.gateway for s in network.subnets if s.gateway}:
+            continue
+        message = (
+            f"container {attachment.container} has the address of the gateway of {network.name}, "
+            f"{attachment.address}"
+        )
+        step = make_rejoin_step(
+            place, message, plan_address_reservation(live, network.id, (attachment.address,), message)
+        )
+        fix = "`overweave repair` gives it another address, after asking"
+        if attachment.fixed:
+            fix = "give it another address"
+        matters = "every host has that address itself (moby#34149)"
+        fault = error("endpoints.gateway", message, matters=matters, fix=fix, host=place.host)
+        yield Fault(fault, () if attachment.fixed else (step,))
+
+
+def report_pool_usage(
+    pool_name: str, used: int, size: int, enlarge: str = "", host: str = ""
+) -> Iterator[Fault]:
+    """Report an address pool that is full or nearly full. ``enlarge`` says how to get more addresses."""
+    if size and used > NEARLY_FULL_SHARE * size:
+        is_full = used >= size
+        message = f"{'all' if is_full else f'{used} of'} {size} addresses of {pool_name} are in use"
+        matters = "no more containers can join" if is_full else "a container that finds none does not start"
+        enlarge = enlarge or "recreate the network with a larger subnet"
+        fix = f"remove containers that nobody needs, or {enlarge}"
+        make_finding = error if is_full else warning
+        yield Fault(
+            make_finding("addresses.use", message, matters=f"{matters} (moby#43052)", fix=fix, host=host)
+        )
+
+
+def plan_address_reservation(
+    live: Live, network: str, addresses: tuple[str, ...], why: str
+) -> HoldAddresses | None:
+    """Return the step that marks a network's ``addresses`` as allocated in the cluster store, so that
+    Docker does not hand them out. Return None if no address pool in the store contains them all."""
+    record = live.networks.get(network)
+    subnets = {s.subnet for s in record.subnets} if record else set()
+    for pool in live.records.pools if live.records else ():
+        if pool.subnet in subnets and all(IPv4Address(address) in pool.subnet for address in addresses):
+            return HoldAddresses(live.fleet.store_host.name, why, pool.key, str(pool.subnet), addresses)
+    return None
+
+
+def has_pin(live: Live, place: ContainerPlace) -> bool:
+    """Return whether a container's fixed address is the choice of `up`, and not that of a user."""
+    found = place.attachment
+    return found.fixed and pins.is_pinned(
+        live.facts, place.host, found.container, found.network_name, found.address
+    )
+
+
+def is_swarm_anchor(live: Live, host: str, attachment: Attachment) -> bool:
+    """Return whether an attachment is an anchor's on a swarm's network. That needs no particular address,
+    although engines show each address of a swarm as a fixed one."""
+    return live.facts.swarm is not None and any(
+        c.name == attachment.container and ANCHOR_LABEL in c.labels for c in live.facts.hosts[host].containers
+    )
+
+
+def make_rejoin_step(
+    place: ContainerPlace,
+    why: str,
+    reservation: HoldAddresses | None = None,
+    *,
+    is_pinned: bool = False,
+    takes_any: bool = False,
+) -> RejoinNetwork:
+    """Return the step that reconnects a container to its network, so that it gets a new address.
+    ``reservation`` keeps the old address from being handed out again."""
+    attachment = place.attachment
+    return RejoinNetwork(
+        place.host,
+        why,
+        attachment.container,
+        attachment.network,
+        attachment.network_name,
+        reservation,
+        endpoint=attachment.endpoint,
+        is_pinned=is_pinned,
+        takes_any=takes_any,
+    )
+
+
+def gather_aliases(session: Session, live: Live) -> dict[str, frozenset[str]]:
+    """Gather the aliases of the Compose containers that `check_alias_collisions` compares, by endpoint."""
+    members = dict.fromkeys(member for _, members in _iter_dns_scopes(live) for member in members)
+    wanted = group_by_key((host, attachment) for host, attachment in members if attachment.project)
+    found = session.each(wanted, lambda host: inspect_aliases(session.hosts[host].engine, wanted[host]))
+    return {
+        endpoint: names for host_aliases in found.all().values() for endpoint, names in host_aliases.items()
+    }
+
+
+def check_alias_collisions(live: Live, places: Places) -> Iterator[Fault]:
+    """Report names that resolve to containers of several Compose projects.
+
+    Compose makes a service's name an alias on each of its networks, and an overlay has one DNS for all
+    projects. Replicas share their alias on purpose.
+    """
+    for network_ids, members in _iter_dns_scopes(live):
+        holders = group_by_key(
+            (name, (host, attachment))
+            for host, attachment in members
+            for name in attachment.names(live.aliases)
+        )
+        for name, owners in sorted(holders.items()):
+            on_overlay = [attachment for _, attachment in owners if attachment.network in network_ids]
+            if on_overlay and len({attachment.project for _, attachment in owners}) > 1:
+                yield _make_alias_fault(name, on_overlay[0].network_name, owners)
+
+
+def _make_alias_fault(name: str, network: str, holders: list[tuple[str, Attachment]]) -> Fault:
+    """Build the warning that containers of several Compose projects (``holders``) share a DNS name on a
+    network."""
+    by_project = group_by_key(
+        (attachment.project, f"{attachment.container} on {host}") for host, attachment in holders
+    )
+    owners = "; ".join(
+        f"{f'project {project}' if project else 'outside of Compose'}: {format_sorted_names(containers)}"
+        for project, containers in sorted(by_project.items())
+    )
+    name = to_safe_line(name, 60)
+    finding = warning(
+        "endpoints.aliases",
+        f"the name {name} has several owners for containers on {network} ({owners})",
+        matters="requests for it can reach the containers of another project (moby#41532)",
+        fix=f"give the service or its alias a name of its own in each project, "
+        f"as in {max(by_project)}-{name}; then `docker compose up -d --remove-orphans`",
+    )
+    return Fault(finding)
+
+
+def _iter_dns_scopes(live: Live) -> Iterator[tuple[set[str], list[tuple[str, Attachment]]]]:
+    """Yield the IDs of each network across hosts, with the (host, endpoint) pairs that its containers can
+    resolve by DNS. Endpoints on the containers' other networks count: a name on a shared network can hide a
+    Compose project's private name."""
+    projects = {network.name: network.project for network in list_networks(live.facts)}
+    listed = [
+        n for host in live.facts.hosts.values() for n in host.networks if n.spans_hosts and n.name in projects
+    ]
+    # A network that is a bridge on each host has another ID on each.
+    names = {id_: id_ for id_ in live.networks} | {network.id: network.name for network in listed}
+    private = {network.id for network in listed if projects[network.name]}
+    running = [
+        (host, attachment)
+        for host, live_host in live.hosts.items()
+        for attachment in live_host.attachments or ()
+        if attachment.running
+    ]
+    for ids in map(set, group_by_key((name, id_) for id_, name in names.items()).values()):
+        members = {(host, attachment.container) for host, attachment in running if attachment.network in ids}
+        visible_networks = {
+            attachment.network for host, attachment in running if (host, attachment.container) in members
+        }
+        # Other networks across hosts have their own turn, but a project's also counts beside a shared one.
+        visible_networks -= names.keys() - (ids if ids & private else ids | private)
+        yield (
+            ids,
+            [
+                (host, attachment)
+                for host, attachment in running
+                if attachment.network in visible_networks and attachment.has_dns
+            ],
+        )

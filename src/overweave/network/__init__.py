@@ -1,0 +1,1 @@
+"""What every backend builds: addresses, anchors, the tunnel, the guard, firewall rules and systemd units."""

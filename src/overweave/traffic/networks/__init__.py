@@ -1,0 +1,1 @@
+"""`overweave networks`: lists and draws the networks that exist."""
