@@ -31,6 +31,7 @@ from overweave.backends.cluster_store.facts.credentials import (
     parse_engine_token,
 )
 from overweave.backends.cluster_store.facts.service import SPEC_DIGEST_VARIABLE, StoreService
+from overweave.backends.cluster_store.host_facts import StoreHost
 from overweave.backends.cluster_store.steps.consul_servers import (
     AwaitAgent,
     CheckVersion,
@@ -320,17 +321,8 @@ class SiteHost:
             daemon_json=DaemonJson(self.daemon_json, self.daemon_json_error),
             before=self.before,
             drop_in_folder=self.drop_in_folder,
-            store_config=self.store_config,
             boot=BootUnit(self.boot_files, self.boot_enabled, self.boot_failed),
             address_unit=AddressUnit(self.address_files, bool(self.address_files)),
-            credentials=HostCredentials(
-                dict(self.secret_files),
-                frozenset(self.exposed),
-                self.running_token if up else None,
-                self.running_certificate if up else "",
-            ),
-            backup=BackupUnit(self.backup_files, **self.backup),
-            service=StoreService(**self.service),
             peers=Peers(
                 IPv4Address(self.came_from) if self.came_from else None,
                 connected=tuple(map(IPv4Address, self.connected)),
@@ -341,6 +333,17 @@ class SiteHost:
             package_manager=self.package_manager,
             monitor=self._monitor(),
             projects=self.projects,
+        ).with_part(
+            StoreHost,
+            store_config=self.store_config,
+            credentials=HostCredentials(
+                dict(self.secret_files),
+                frozenset(self.exposed),
+                self.running_token if up else None,
+                self.running_certificate if up else "",
+            ),
+            backup=BackupUnit(self.backup_files, **self.backup),
+            service=StoreService(**self.service),
         )
 
     def _monitor(self):

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.operations.migrate.preflight import check_migration_preconditions, choose_swarm_pool
 from overweave.remote.facts.swarm.migration import IpamPool, StoreOverlay
 from overweave.remote.facts.swarm.nodes import SwarmMembership
@@ -163,11 +164,14 @@ def test_migration_refuses_dockerd_with_hand_set_or_missing_cluster_store_flags(
 
 def test_migration_refuses_store_used_by_unlisted_engine():
     site = make_store_fleet().site()
-    store = replace(site.facts.store, nodes=site.facts.store.nodes | {"10.0.0.99:2376"})
+    store = replace(
+        site.facts.part(ClusterFacts).store,
+        nodes=site.facts.part(ClusterFacts).store.nodes | {"10.0.0.99:2376"},
+    )
     assert (
         "error: other engines use this store: 10.0.0.99:2376 -> name all hosts of the overlay: these engines "
         "would lose their overlay with the store"
-    ) in list_finding_lines(replace(site, facts=replace(site.facts, store=store)))
+    ) in list_finding_lines(replace(site, facts=site.facts.with_part(ClusterFacts, store=store)))
 
 
 def test_migration_refuses_auto_remove_container_and_network_given_by_id():

@@ -132,7 +132,7 @@ def test_modules_import_only_from_lower_layers():
     upward = [
         (module, imported)
         for module in MODULES
-        for is_internal, imported in iter_imports(module)
+        for is_internal, imported in iter_imports(module, at_run_time=True)
         if is_internal
         and "/" in module
         and imported.split("/")[0] != module.split("/")[0]

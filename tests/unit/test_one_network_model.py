@@ -13,7 +13,7 @@ import overweave
 
 SOURCE = Path(overweave.__file__).parent
 CAPABILITY_MODULE = re.compile(
-    r"^(?!cli/|operations/migrate/).*(doctor|check|preflight|status|monitor|guard|repair)"
+    r"^(?!cli/|operations/migrate/).*(doctor|check(?!s/)|preflight|status|monitor|guard|repair)"
 )
 MAIN_NETWORK = re.compile(r"fleet\.network\b|config\.(ranges|subnet6?)\b|find_(existing|matching)_overlay\(")
 ALL_NETWORKS = re.compile(r"list_networks\(|find_fleet_networks\(|\.segments\b|\.all_ranges\b")

@@ -6,6 +6,7 @@ import pytest
 from tests.unit.sessions import FakeSessionFleet
 
 from overweave.backends.cluster_store.connection import make_consul_client
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.gather import gather_for_consul, gather_for_store
 from overweave.checks.gather import SETTLING_SECONDS, gather_facts
 from overweave.core.errors import EngineError, Refused
@@ -57,7 +58,7 @@ def test_gathering_host_facts_leaves_requested_inventory_settings_unchanged():
 def test_cluster_store_commands_accept_hosts_that_are_not_in_a_swarm():
     session = FakeSessionFleet(2).session()
     facts = gather_for_store(session)
-    assert (session.fleet.backend, session.fleet.servers, facts.store, facts.swarm) == (
+    assert (session.fleet.backend, session.fleet.servers, facts.part(ClusterFacts).store, facts.swarm) == (
         "consul",
         ("host1",),
         None,
@@ -73,9 +74,9 @@ def test_consul_only_tasks_refuse_etcd_store():
     session = FakeSessionFleet(2, store={"kind": "etcd"}).session()
     assert capture_refusal(gather_for_consul, session) == message
     assert capture_refusal(make_consul_client, session) == message
-    assert gather_for_store(session).store is None
+    assert gather_for_store(session).part(ClusterFacts).store is None
     assert capture_refusal(gather_for_consul, FakeSessionFleet(2, **SWARM).session()) == NO_STORE_MESSAGE
-    assert (session.fleet.agents, session.found.credentials) == (("host1",), None)
+    assert (session.fleet.agents, session.found.part(ClusterFacts).credentials) == (("host1",), None)
 
 
 def test_gather_reads_swarm_nodes_from_manager():
@@ -87,7 +88,7 @@ def test_gather_reads_swarm_nodes_from_manager():
         ("host2", "manager", True, False),
         ("host3", "manager", True, False),
     ]
-    assert (facts.store, facts.views) == (None, {})
+    assert (facts.part(ClusterFacts).store, facts.views) == (None, {})
     assert session.fleet.managers == ("host1", "host2", "host3")
     assert [host.advertised for host in facts.hosts.values()] == ["10.0.0.11", "10.0.0.12", "10.0.0.13"]
 

@@ -21,4 +21,5 @@ def test_merged_checks_have_no_duplicates_or_other_backends_checks(checks):
         chosen = merge_checks(shared, added)
         assert {*chosen} == {*shared, *(check for group in added.values() for check in group)}
         assert len(chosen) == len({*chosen})
-        assert all(check.__module__.startswith(("overweave.overlay.", folder)) for check in chosen)
+        owners = ("overweave.checks.", "overweave.network.", folder)
+        assert all(check.__module__.startswith(owners) for check in chosen)

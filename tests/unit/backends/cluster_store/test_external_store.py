@@ -11,6 +11,7 @@ from tests.contract.fakes import FakeHost, FakeStore
 from tests.golden.site import Site, inventory_of
 
 from overweave.backends.cluster_store.backup import restore as store_look
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.facts.engine_proxy import EngineProxy
 from overweave.backends.cluster_store.facts.external import ExternalStoreFacts, gather_external_store
 from overweave.backends.cluster_store.preflight import external_store
@@ -65,7 +66,7 @@ def test_external_store_facts_report_leader_version_proxy_and_errors(host):
 
 
 def list_refusals(store=EXTERNAL_STORE, **seen):
-    facts = FleetFacts(Fleet((), store=store), {}, external=seen)
+    facts = FleetFacts(Fleet((), store=store), {}).with_part(ClusterFacts, external=seen)
     return [(f.host, str(f.refusal())) for f in external_store.check_reachable(facts)]
 
 

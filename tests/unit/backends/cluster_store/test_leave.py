@@ -13,6 +13,7 @@ from overweave.backends.cluster_store import leave as leave_cluster_store
 from overweave.backends.cluster_store import obstacles as hosts_preflight
 from overweave.backends.cluster_store import remaining
 from overweave.backends.cluster_store.facts.consul import ConsulMember, RaftPeer
+from overweave.backends.cluster_store.host_facts import StoreHost
 from overweave.backends.cluster_store.leave import HostTraces, StoreMembership
 from overweave.backends.cluster_store.steps.consul_servers import ForgetAgent
 from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft, DisconnectEndpoint
@@ -222,7 +223,7 @@ def test_removal_is_refused_if_unlisted_engines_use_store(overlay):
 def test_replacing_store_server_at_new_address_requires_removal_first(overlay):
     live = overlay.live()
     hosts = {
-        name: replace(host, store_config='{"retry_join": ["10.0.0.11", "10.0.0.13"]}')
+        name: host.with_part(StoreHost, store_config='{"retry_join": ["10.0.0.11", "10.0.0.13"]}')
         for name, host in live.facts.hosts.items()
         if name != "host3"
     }

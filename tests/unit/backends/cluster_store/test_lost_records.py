@@ -9,6 +9,7 @@ import pytest
 from tests.golden.test_plans import make_deployed_site
 from tests.unit.remote.facts.lost import NETWORK, make_remembered_hosts
 
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.lost_records import (
     check_lost_records,
     find_unrecorded_attachments,
@@ -57,13 +58,15 @@ def make_fleet_facts(site=None, *, networks=(), without=(), users=True, remember
             engine, containers=engine.containers + user_containers, attachments=attached, networks=listed
         )
         changed[name] = replace(seen.hosts[name], engine=engine)
-    told = seen.store and replace(
-        seen.store,
+    told = seen.part(ClusterFacts).store and replace(
+        seen.part(ClusterFacts).store,
         networks=frozenset(networks),
         endpoints=frozenset(endpoints if networks else ()),
         **store,
     )
-    return replace(seen, hosts=changed, store=told, remembered=known if remembered else {})
+    return replace(seen, hosts=changed).with_part(
+        ClusterFacts, store=told, remembered=known if remembered else {}
+    )
 
 
 def list_store_findings(*args, **kwargs):
@@ -88,7 +91,7 @@ def test_store_removed_with_volume_counts_as_data_loss():
     site.boxes["host1"].containers.pop("consul")
     site.boxes["host1"].volumes = []
     seen = make_fleet_facts(site)
-    assert seen.store is None
+    assert seen.part(ClusterFacts).store is None
     assert is_store_data_gone(seen)
     assert [f.seen for f in check_lost_records(seen)] == [DATA_LOST_MESSAGE]
     site.boxes["host3"].volumes = ["overweave-consul"]
@@ -120,10 +123,10 @@ def test_complete_or_unavailable_store_is_not_reported_as_data_loss():
 
 def test_endpoint_missing_from_store_is_not_reported_if_its_container_exited_meanwhile():
     seen = make_fleet_facts(networks=[NETWORK], without=["web"])
-    known = dict(seen.remembered)
+    known = dict(seen.part(ClusterFacts).remembered)
     known["host1"] = replace(known["host1"], joined=known["host1"].joined[1:])
-    assert seen.remembered["host1"].joined[0].container == "web"
-    assert list(check_lost_records(replace(seen, remembered=known))) == []
+    assert seen.part(ClusterFacts).remembered["host1"].joined[0].container == "web"
+    assert list(check_lost_records(seen.with_part(ClusterFacts, remembered=known))) == []
 
 
 def test_data_loss_check_ignores_swarm_and_local_network_containers():

@@ -7,6 +7,7 @@ from dataclasses import replace
 from tests.golden.site import inventory_of
 from tests.golden.test_plans import make_deployed_site
 
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.steps.etcd_servers import MoveMember
 from overweave.deploy.plan import plan_deployment
 from overweave.remote.steps import RestartEngine
@@ -30,8 +31,8 @@ def test_engine_with_new_ip_restarts_first_and_its_step_carries_old_ip_and_peer_
 
 def test_stale_etcd_member_address_is_corrected_without_restart():
     facts = make_deployed_site(ETCD_INVENTORY).facts()
-    store = replace(facts.store, members={"host1": "10.0.0.99", "host2": "10.0.0.12"})
-    steps = plan_deployment(replace(facts, store=store)).steps
+    store = replace(facts.part(ClusterFacts).store, members={"host1": "10.0.0.99", "host2": "10.0.0.12"})
+    steps = plan_deployment(facts.with_part(ClusterFacts, store=store)).steps
     assert [(s.host, s.via, s.address) for s in steps if isinstance(s, MoveMember)] == [
         ("host1", "host2", "10.0.0.11")
     ]

@@ -10,6 +10,7 @@ from tests.golden.site import CREDENTIALS, NOW, Site, inventory_of
 from tests.golden.test_plans import make_deployed_site, make_inventory_with_servers
 
 from overweave.backends.cluster_store.certificates import generate_ca, is_issued_by, parse_certificate
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.rotation import plan_gossip_key_rotation, require_ca_rotatable
 from overweave.backends.cluster_store.steps.store_keys import GrantAccess
 from overweave.backends.cluster_store.stores.consul import SECRETS, TLS
@@ -23,7 +24,9 @@ from overweave.remote.steps import RestartEngine, RunContainer, WriteSecret
 def make_rotation_plan(site, **store):
     facts = site.facts()
     return plan_gossip_key_rotation(
-        replace(facts, store=replace(facts.store, **store) if store else facts.store)
+        facts.with_part(ClusterFacts, store=replace(facts.part(ClusterFacts).store, **store))
+        if store
+        else facts
     )
 
 

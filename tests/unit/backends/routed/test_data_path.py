@@ -24,7 +24,7 @@ from overweave.traffic.trace.model import HopKind
 
 MEMBERS = (RoutedMember(0, "host1", "10.0.0.1"), RoutedMember(1, "host2", "10.0.0.2"))
 CONFIG = RoutedConfig(SITE.fleet.network.name, "10.211.0.0/16", "", 24, "direct", 8472, 1500, 1, MEMBERS)
-HOST = replace(SITE.hosts["host1"], routed=RoutedFacts(True, config=CONFIG))
+HOST = replace(SITE.hosts["host1"], parts={RoutedFacts: RoutedFacts(True, config=CONFIG)})
 
 
 def test_overlay_backend_refuses_the_name_of_a_routed_network():

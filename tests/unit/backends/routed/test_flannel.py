@@ -39,7 +39,8 @@ def make_facts(flannels=DEFAULT_LEASES, configs=None, **wanted):
     for name, flannel_facts in flannels.items():
         config = (configs or {}).get(name)
         hosts[name] = replace(
-            SITE.hosts[name], flannel=flannel_facts, routed=RoutedFacts(bool(config), config=config)
+            SITE.hosts[name],
+            parts={FlannelFacts: flannel_facts, RoutedFacts: RoutedFacts(bool(config), config=config)},
         )
     fleet = replace(SITE.fleet.only(hosts), backend="routed", **{"network": Network()} | wanted)
     resolved = resolve_routed_settings(fleet, hosts)

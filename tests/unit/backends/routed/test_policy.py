@@ -10,6 +10,7 @@ from tests.unit.backends.routed.test_slices import SITE, deploy_configs, make_ro
 from overweave.agent.model.policy import EVERY_CONTAINER, HOSTS, INGRESS, Allow, Rule
 from overweave.backends.choice import choose_backend
 from overweave.backends.routed import policy
+from overweave.backends.routed.facts.routed import RoutedFacts
 from overweave.checks.preflight import network
 from overweave.remote.facts.docker.engine import Container
 
@@ -20,8 +21,8 @@ def with_policy(facts, rules=RULES):
     return facts.with_fleet(replace(facts.fleet, policy=rules))
 
 
-def replace_host_facts(facts, name, **parts):
-    return replace(facts, hosts=facts.hosts | {name: replace(facts.hosts[name], **parts)})
+def replace_routed_facts(facts, name, **changes):
+    return replace(facts, hosts=facts.hosts | {name: facts.hosts[name].with_part(RoutedFacts, **changes)})
 
 
 @pytest.mark.parametrize("backend", ["swarm", "consul", "etcd"])
@@ -38,7 +39,7 @@ def test_policy_requires_routed_backend_and_auto_selects_routed(backend):
 
 def test_new_host_inherits_deployed_policy():
     facts = make_routed_facts(deploy_configs({}, 1), 1, 2)
-    facts = replace_host_facts(facts, "host1", routed=replace(facts.hosts["host1"].routed, policy=RULES))
+    facts = replace_routed_facts(facts, "host1", policy=RULES)
     assert policy.plan_policy_changes(facts)["host2"].rules == 1
     assert "host2" not in policy.plan_policy_changes(with_policy(facts, ()))
 
@@ -53,7 +54,8 @@ def test_inventory_host_name_in_rule_is_replaced_by_the_name_it_was_deployed_und
 def test_preflight_warns_if_rule_selects_no_container_or_one_also_on_another_network():
     facts = with_policy(make_routed_facts({}, 1), (*RULES, Rule(INGRESS, (EVERY_CONTAINER, "name:cache"))))
     db = Container("db", "postgres", True, {"role": "db"}, ("overweave", "shop_default"))
-    facts = replace_host_facts(facts, "host1", engine=replace(facts.hosts["host1"].engine, containers=(db,)))
+    host = replace(facts.hosts["host1"], engine=replace(facts.hosts["host1"].engine, containers=(db,)))
+    facts = replace(facts, hosts=facts.hosts | {"host1": host})
     assert [(finding.severity, finding.seen) for finding in policy.check_policy_preconditions(facts)] == [
         ("warning", "rule 2: name cache matches no container on overweave"),
         ("warning", "a rule selects db, which is also on shop_default"),
@@ -64,9 +66,7 @@ def make_facts_with_revisions(*policies):
     numbers = range(1, len(policies) + 1)
     facts = make_routed_facts(deploy_configs({}, *numbers), *numbers)
     for name, (revision, rules) in zip(facts.fleet.names, policies, strict=True):
-        facts = replace_host_facts(
-            facts, name, routed=replace(facts.hosts[name].routed, policy=rules, revision=revision)
-        )
+        facts = replace_routed_facts(facts, name, policy=rules, revision=revision)
     return facts
 
 

@@ -25,7 +25,8 @@ def make_routed_facts(configs, *numbers, subnet="10.211.0.0/16", **settings):
     bgp = BgpFacts() if "bgp" in settings else None
     hosts = {
         name: replace(
-            SITE.hosts[name], routed=RoutedFacts(name in configs, config=configs.get(name), bgp=bgp)
+            SITE.hosts[name],
+            parts={RoutedFacts: RoutedFacts(name in configs, config=configs.get(name), bgp=bgp)},
         )
         for name in names
     }

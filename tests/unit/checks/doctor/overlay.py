@@ -8,6 +8,7 @@ from ipaddress import IPv4Network
 
 from tests.golden.test_plans import make_deployed_site
 
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.checks.doctor.checks import run_doctor_checks
 from overweave.remote.facts.docker.attachments import Attachment
@@ -133,7 +134,8 @@ class Overlay:
             for n in (1, 2, 3)
             if f"host{n}" in named
         }
-        answers = facts.store is not None and facts.store.leader
+        store = facts.part(ClusterFacts).store
+        answers = store is not None and store.leader
         gone = {f"docker/nodes/{b.address}:2376" for b in self.site.boxes.values() if not b.registered}
         kept = {key: value for key, value in self.tree.items() if key not in gone}
         records = parse_records(kept) if answers else None

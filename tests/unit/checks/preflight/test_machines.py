@@ -8,6 +8,7 @@ from ipaddress import IPv4Address
 import pytest
 from tests.golden.site import Site, inventory_of
 
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.preflight import store
 from overweave.checks.preflight import firewall as firewalls
 from overweave.checks.preflight.checks import run_preflight_checks
@@ -370,10 +371,10 @@ def test_firewall_drop_rule_is_not_an_error_when_test_packets_still_arrive():
 
 def test_unavailable_ssh_port_forwarding_is_an_error_with_cluster_store_but_not_swarm():
     closed = {"host2": NoWayToPorts("it forwards no ports", host="host2", hint="install Perl")}
-    assert summarize_findings(run_preflight_checks(replace(Site().facts(), closed=closed))) == [
-        ("store.ports", "error", "host2")
-    ]
-    swarm = replace(Site(inventory_of(3, backend="swarm", store={})).facts(), closed=closed)
+    assert summarize_findings(
+        run_preflight_checks(Site().facts().with_part(ClusterFacts, closed=closed))
+    ) == [("store.ports", "error", "host2")]
+    swarm = Site(inventory_of(3, backend="swarm", store={})).facts().with_part(ClusterFacts, closed=closed)
     assert run_preflight_checks(swarm) == []
 
 

@@ -10,6 +10,7 @@ from tests.contract.fakes import FakeHost
 from tests.golden.site import inventory_of
 from tests.golden.test_plans import make_deployed_site
 
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.checks.proof import proof_record
 from overweave.checks.proof import proof_target as proof_place
 from overweave.checks.proof.choice import OVERLAY_ONLY, select_checks
@@ -38,10 +39,10 @@ def test_connectivity_proof_reports_cluster_store_outage_rather_than_missing_net
     site = make_deployed_site(inventory_of(3))
     site.shared = {}
     facts = site.facts()
-    store = None if leader is None else replace(facts.store, leader=leader)
+    store = None if leader is None else replace(facts.part(ClusterFacts).store, leader=leader)
     with pytest.raises(Refused) as caught:
         proof_place.find_proof_target(
-            SimpleNamespace(fleet=site.fleet), replace(facts, store=store), select_checks()
+            SimpleNamespace(fleet=site.fleet), facts.with_part(ClusterFacts, store=store), select_checks()
         )
     assert str(caught.value) == (
         f"the store {what}, and engines show no overlay network without it: host1, host2, host3\n"

@@ -97,7 +97,7 @@ REMOTE_MODULES = {"docker", "consul", "requests", "jinja2", "overweave.remote"}
 HEAVY_MODULES = REMOTE_MODULES | {"pydantic", "rich", "overweave.core.model", "overweave.lab"}
 UNRELATED_PACKAGES = {
     f"overweave.{name}"
-    for name in ("lab", "hosts", "networks", "backends.cluster_store.backend", "backends.swarm")
+    for name in ("lab", "deploy", "traffic", "backends.cluster_store.backend", "backends.swarm")
 }
 
 

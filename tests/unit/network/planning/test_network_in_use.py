@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 from tests.contract.fakes import FakeEngine
 from tests.golden.site import inventory_of
 from tests.golden.test_plans import make_deployed_site
 
-from overweave.backends.cluster_store.facts.cluster import StoreFacts
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts, StoreFacts
 from overweave.backends.cluster_store.removal import check_store_only_containers
 from overweave.backends.cluster_store.teardown import plan_teardown
 from overweave.core.errors import Refused
@@ -48,7 +46,7 @@ def test_attached_containers_block_teardown_while_store_is_down(silent):
     site = make_deployed_site(inventory_of(2))
     site.boxes["host2"].containers["web"] = ["nginx", True, {}, ("overweave",)]
     del site.shared["overweave"]
-    facts = replace(site.facts(), store=silent)
+    facts = site.facts().with_part(ClusterFacts, store=silent)
     (refused,) = check_removed_network_unused(facts, plan_teardown(facts))
     assert str(refused) == (
         "host2: containers are on the overlay here: web\n"
@@ -56,7 +54,10 @@ def test_attached_containers_block_teardown_while_store_is_down(silent):
         "remove them"
     )
     site.boxes["host2"].containers.pop("web")
-    assert check_removed_network_unused(replace(site.facts(), store=silent), plan_teardown(facts)) == []
+    assert (
+        check_removed_network_unused(site.facts().with_part(ClusterFacts, store=silent), plan_teardown(facts))
+        == []
+    )
 
 
 def test_failed_network_lookup_does_not_block_teardown(engine):

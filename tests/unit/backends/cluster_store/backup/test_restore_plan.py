@@ -31,6 +31,7 @@ from overweave.backends.cluster_store.backup.restore_plan import (
     check_restore_preconditions,
     plan_store_restore,
 )
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.facts.etcd_keys import KeyDump, StoredKey
 from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.backends.cluster_store.steps.store_keys import GrantAccess
@@ -99,7 +100,7 @@ def test_restore_replaces_store_data_without_engine_restart():
 def test_restore_recreates_missing_store_without_other_deploy_steps():
     overlay = Overlay()
     live = overlay.live()
-    live = replace(live, facts=replace(live.facts, store=None), records=None)
+    live = replace(live, facts=live.facts.with_part(ClusterFacts, store=None), records=None)
     host1 = live.facts.hosts["host1"]
     engine = replace(
         host1.engine,

@@ -11,6 +11,7 @@ from tests.unit.checks.doctor.overlay import Overlay
 
 from overweave.backends.cluster_store.certificates import parse_certificate
 from overweave.backends.cluster_store.doctor.maintenance import check_certificate_expiry
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.checks.doctor.places import locate_containers
 from overweave.core.findings import Severity
 
@@ -18,8 +19,8 @@ from overweave.core.findings import Severity
 def list_findings_after_days(days, change=lambda issuer: issuer):
     overlay = Overlay()
     live = overlay.live()
-    issuer = change(replace(live.facts.issuer, now=NOW + timedelta(days=days)))
-    live = replace(live, facts=replace(live.facts, issuer=issuer))
+    issuer = change(replace(live.facts.part(ClusterFacts).issuer, now=NOW + timedelta(days=days)))
+    live = replace(live, facts=live.facts.with_part(ClusterFacts, issuer=issuer))
     return [
         (f.finding.severity, f.finding.host, f.finding.seen, f.finding.fix)
         for f in check_certificate_expiry(live, locate_containers(live))

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 from tests.golden.site import Site, inventory_of
 
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.preflight.store import check_port_collisions
 from overweave.network.required_ports import plan_port_listeners
 from overweave.remote.facts.between.report import Port
@@ -17,7 +16,7 @@ CONSUL = "hashicorp/consul"
 
 def make_store_facts(version="", **store):
     site = Site(inventory_of(3, store=store)).facts()
-    return replace(site, programs=dict.fromkeys(site.fleet.names, version))
+    return site.with_part(ClusterFacts, programs=dict.fromkeys(site.fleet.names, version))
 
 
 @pytest.mark.parametrize(

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 from tests.golden.site import Site, inventory_of
 
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.preflight.store import check_consul_binaries
 from overweave.core.findings import Severity
 
@@ -15,7 +14,7 @@ def check_installed_consul(versions=None, *, without=(), **store):
     site = Site(inventory_of(3, store={"run_as": "service", "servers": 3} | store))
     for name in without:
         site.boxes[name].service = {"program": ""}
-    facts = replace(site.facts(), programs=dict(zip(site.boxes, versions or (), strict=False)))
+    facts = site.facts().with_part(ClusterFacts, programs=dict(zip(site.boxes, versions or (), strict=False)))
     return check_consul_binaries(facts)
 
 
