@@ -8,6 +8,7 @@ from __future__ import annotations
 import getpass
 import os
 import re
+import shutil
 import socket
 import subprocess
 import tempfile
@@ -48,9 +49,15 @@ def resolve_ssh_config(
     """Return the settings that `ssh -G` prints for the host ``name``, by lower-case keyword.
 
     ``configuration`` is the text of an ssh config file, and ``options`` are extra arguments for ssh.
-    Raises `UsageError` if ssh refuses the configuration, and `FileNotFoundError` if there is no ssh.
+    Raises `UsageError` if ssh is missing, or refuses the configuration.
     """
     refuse_shell_unsafe_names(name)
+    if not shutil.which("ssh"):
+        raise UsageError(
+            "is not installed, and only it can read its configuration",
+            host="ssh",
+            hint="install OpenSSH's client: openssh-client with apt, openssh-clients with dnf",
+        )
     with tempfile.NamedTemporaryFile() as file:
         # ssh reads it twice for `Match final`. On macOS, /dev/stdin would be at its end the second time.
         file.write(f"{configuration}{SENTINEL_CONFIG}".encode(errors="surrogateescape"))

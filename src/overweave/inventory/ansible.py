@@ -4,6 +4,7 @@ file, it runs that program."""
 from __future__ import annotations
 
 import codecs
+import json
 import locale
 import math
 import os
@@ -162,21 +163,12 @@ def _count_range(first: str, last: str, step: str) -> int:
 
 
 def _refuse_other_encodings(path: Path) -> None:
-    """Reject a file that Ansible would misread: UTF-16, a byte-order mark, or a Markdown code fence.
-
-    Ansible makes host names out of what it can't decode.
-    """
-    with path.open("rb") as file:
-        start = file.read(1000).lstrip()
-    if start.startswith(b"```"):
+    """Reject UTF-16 and a byte-order mark, out of which Ansible would make the names of hosts."""
+    encoding = json.detect_encoding(read_inventory_bytes(path))
+    if encoding != "utf-8" and not (encoding == "utf-8-sig" and path.suffix.lower() in YAML_SUFFIXES):
+        name = "UTF-8 with a byte-order mark" if encoding == "utf-8-sig" else encoding.upper()
         raise BadInventory(
-            "is an inventory for Ansible between the marks of a code block",
-            hint="remove its first and its last line",
-        )
-    if b"\0" in start or (start.startswith(codecs.BOM_UTF8) and path.suffix.lower() not in YAML_SUFFIXES):
-        encoding = "UTF-16" if b"\0" in start else "UTF-8 with a byte-order mark"
-        raise BadInventory(
-            f"is {encoding}, which Ansible does not read", hint="save it as UTF-8 without a byte-order mark"
+            f"is {name}, which Ansible does not read", hint="save it as UTF-8 without a byte-order mark"
         )
 
 
@@ -288,8 +280,6 @@ def _variables_to_host_settings(key_path: str, variables: Mapping[str, Any]) -> 
 def _parse_ssh_arguments(text: str) -> dict[str, Any]:
     """Return the host settings that ssh options imply. This is cached, because most hosts have the same
     options."""
-    if which("ssh") is None and not re.search(r"proxy|(?:^|\s)-\w*J", text, re.IGNORECASE):
-        return {}
     try:
         words = shlex.split(text)
     except ValueError as e:

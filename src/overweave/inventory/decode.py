@@ -3,12 +3,13 @@ like, as in text copied from web pages, mails and spreadsheets."""
 
 from __future__ import annotations
 
+import io
 import json
 import unicodedata
 from collections.abc import Iterator
 from pathlib import Path
 
-from overweave.core.errors import BadInventory, InventoryError
+from overweave.core.errors import BadInventory
 
 SIZE_LIMIT = 64 << 20
 """The maximum size of an inventory, in bytes. `ansible-inventory --list` repeats a group's variables for each
@@ -17,42 +18,24 @@ TYPOGRAPHIC_QUOTES = "\u201c\u201d\u201e\u201f\u2018\u2019\u201a\u201b"
 """What word processors turn plain quotation marks into."""
 
 
-def decode_text(data: bytes) -> str:
-    """Decode an inventory and normalise its line ends. Raises `InventoryError` with the line and character
-    that can't be read."""
+def decode_text(data: bytes, errors: str = "strict") -> str:
+    """Decode an inventory, with line feeds for all line ends. ``errors`` is as for `bytes.decode`. Raises
+    `InventoryError` with the line that can't be read."""
     if len(data) > SIZE_LIMIT:
         raise BadInventory(f"is larger than {SIZE_LIMIT >> 20} MB, which no inventory is")
-    # This recognises byte-order marks, and UTF-16 without one by its zeros.
-    # The codec utf-8-sig would count an error's offset from the end of the mark.
-    encoding = json.detect_encoding(data).removesuffix("-sig")
     try:
-        text = _normalise_text(data.decode(encoding))
+        text = io.TextIOWrapper(io.BytesIO(data), json.detect_encoding(data), errors).read()
     except UnicodeDecodeError as e:
-        raise _make_decode_error(data, encoding, e.start) from e
+        before = io.StringIO(e.object[: e.start].decode(e.encoding), newline=None).read()
+        line, column = before.count("\n") + 1, len(before) - before.rfind("\n")
+        raise BadInventory(
+            f"line {line}, character {column}: byte 0x{e.object[e.start]:02x} is not {e.encoding.upper()}",
+            hint="save the file as UTF-8; `iconv -f WINDOWS-1252 -t UTF-8 FILE` converts one from Windows",
+        ) from e
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
         raise BadInventory(f"line {line} has a NUL character: this is not a text file")
     return text
-
-
-def _normalise_text(text: str) -> str:
-    """Remove the byte-order mark, and turn all line ends into line feeds."""
-    return text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
-
-
-def _make_decode_error(data: bytes, encoding: str, offset: int) -> InventoryError:
-    """Return the error for an inventory whose byte at ``offset`` is invalid in ``encoding``."""
-    if encoding != "utf-8":
-        return BadInventory(f"byte {offset + 1} is not {encoding.upper()}", hint="save the file as UTF-8")
-    before = _normalise_text(data[:offset].decode(encoding))
-    line, column = before.count("\n") + 1, len(before) - before.rfind("\n")
-    byte = data[offset : offset + 1]
-    shown = byte.decode("cp1252", errors="replace")
-    meaning = f"'{shown}' in Windows-1252" if shown.isprintable() and shown != "\ufffd" else "no text"
-    return BadInventory(
-        f"line {line}, character {column}: byte 0x{byte.hex()} is {meaning}, and not UTF-8",
-        hint="save the file as UTF-8, as `iconv -f WINDOWS-1252 -t UTF-8 FILE` prints it",
-    )
 
 
 def read_inventory_bytes(path: Path) -> bytes:

@@ -1,4 +1,4 @@
-"""Reads JSON as people write it: with comments, with trailing commas, or with one value per line."""
+"""Reads JSON with its numbers as they were typed, and refuses duplicate keys."""
 
 from __future__ import annotations
 
@@ -9,76 +9,40 @@ from typing import Any
 
 from overweave.core.errors import BadInventory
 
+from .expansion import HOSTS_LIMIT, TooManyHosts
 from .plain import PlainScalar, make_duplicate_key_error, make_too_deep_error
 
-COMMENT_OR_TRAILING_COMMA = re.compile(
-    r'"(?:[^"\\\n]|\\.)*"'  # a string, which stays as it is
-    r"|//[^\n]*|(?<!\S)#[^\n]*|/\*(?:.*?\*/|.*)"
-    r"|,(?=\s*[}\]])",
-    re.DOTALL,
-)
 VALUES_LIMIT = 4_000_000
 """The maximum number of values in a text: enough for 25 000 hosts with 150 variables each."""
-LEADING_COMMENTS = re.compile(r"(?:\s++|//[^\n]*+|#[^\n]*+|/\*(?s:.*?)\*/)*")
-"""Blanks and comments. Python 3.11.2, which Debian 12 has, mismatches a group with a possessive ``*+``."""
-
-
-class NotJson(ValueError):
-    """The text is not valid JSON. ``line`` is the first invalid line."""
-
-    def __init__(self, message: str, line: int) -> None:
-        super().__init__(message)
-        self.line = line
-
-
-def may_be_json(text: str) -> bool:
-    """Return whether the text starts with ``{`` or ``[``, after any leading comments."""
-    match = LEADING_COMMENTS.match(text)
-    return match is not None and text[match.end() : match.end() + 1] in ("{", "[")
+NON_BLANK = re.compile(r"\S")
 
 
 def read_json(text: str) -> Any:
-    """Parse a JSON text. One value per line gives a list, and numbers stay as they were typed, as
-    `PlainScalar`.
+    """Parse a JSON text. Several values in a row, as `docker context ls` prints them, give a list.
 
-    Raises `NotJson`, and `InventoryError` if a key is given twice.
+    Raises `json.JSONDecodeError`, and `InventoryError` for a duplicate key or past a limit.
     """
     # Strings may contain commas, too, but not that many.
     if text.count(",") > VALUES_LIMIT:
         raise BadInventory(f"has more than {VALUES_LIMIT} values, which no inventory has")
-    try:
-        return _load_json(text)
-    except json.JSONDecodeError:
-        stripped = COMMENT_OR_TRAILING_COMMA.sub(_blank_out, text)
-    try:
-        return _load_json(stripped)
-    except json.JSONDecodeError as e:
-        error = e
-    try:
-        return [_load_json(line.rstrip().removesuffix(",")) for line in stripped.splitlines() if line.strip()]
-    except json.JSONDecodeError:
-        raise NotJson(error.msg, error.lineno) from None
-
-
-def _load_json(text: str) -> Any:
-    """Parse one JSON value, keeping numbers as text. Raises `InventoryError` for duplicate keys or too
-    deep nesting."""
-    try:
-        return json.loads(
-            text,
-            parse_int=PlainScalar,
-            parse_float=PlainScalar,
-            parse_constant=PlainScalar,
-            object_pairs_hook=_build_unique_key_dict,
-        )
-    except RecursionError:
-        raise make_too_deep_error() from None
-
-
-def _blank_out(match: re.Match[str]) -> str:
-    """Return the replacement for a matched JSON comment or trailing comma: only its line ends, so that errors
-    name the right line. A matched string stays as it is."""
-    return match[0] if match[0].startswith('"') else "\n" * match[0].count("\n")
+    decoder = json.JSONDecoder(
+        parse_int=PlainScalar,
+        parse_float=PlainScalar,
+        parse_constant=PlainScalar,
+        object_pairs_hook=_build_unique_key_dict,
+    )
+    values: list[Any] = []
+    end = 0
+    while start := NON_BLANK.search(text, end):
+        try:
+            value, end = decoder.raw_decode(text, start.start())
+        except RecursionError:
+            raise make_too_deep_error() from None
+        values.append(value)
+        # Beside the hosts, Docker lists its own context.
+        if len(values) > HOSTS_LIMIT + 1:
+            raise TooManyHosts
+    return values[0] if len(values) == 1 else values
 
 
 def _build_unique_key_dict(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

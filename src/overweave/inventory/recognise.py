@@ -9,6 +9,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from pathlib import Path
 from typing import Any
@@ -19,14 +20,16 @@ from overweave.core.printable import to_safe_line
 from . import ansible, docker_contexts, ssh_config
 from .expansion import HOSTS_LIMIT, TooManyHosts
 from .hosts_option import expand_host_ranges
-from .json_text import NotJson, may_be_json, read_json
+from .json_text import read_json
 from .plain import NATIVE_FORMAT, RawInventory
 from .schema import parse_ssh_address
 from .yaml_text import NotYaml, compose_yaml, node_to_value
 
 YAML_KEY_LINE = re.compile(r"^[ \t-]*+[\w.\"'-]+:(?:\s|$)", re.MULTILINE)
 """A line with a key, which no list of hosts has."""
-JSON_START = re.compile(r'\s*(?:\{\s*"|\[\s*[{"])')
+MAYBE_JSON = re.compile(r"\s*(?:[{\[]|/[/*])")
+"""How JSON begins, and also YAML on one line, an INI section or an IPv6 address."""
+SURELY_JSON = re.compile(r'\s*(?:\{\s*"|\[\s*[{"])')
 
 
 def read_inventory(text: str, path: Path | None = None) -> RawInventory:
@@ -34,25 +37,28 @@ def read_inventory(text: str, path: Path | None = None) -> RawInventory:
 
     ``path`` is the text's file, for programs that read it themselves. Raises `InventoryError`.
     """
-    text = _strip_code_fence(text)
     if not text.strip():
         raise BadInventory(
             "is empty", hint="an inventory has at least `hosts:`; see `overweave inventory-example`"
         )
-    broken_json = None
-    if may_be_json(text):
+    if text.lstrip().startswith("```"):
+        raise BadInventory("is between the marks of a code block", hint="remove its first and its last line")
+    not_json = None
+    if MAYBE_JSON.match(text):
         try:
             return _read_structured_inventory(read_json(text), path)
-        except NotJson as e:
-            broken_json = e
+        except json.JSONDecodeError as e:
+            if text.startswith(("//", "/*"), e.pos):
+                # YAML would take it for a part of a value.
+                raise BadInventory(f"line {e.lineno}: JSON has no comments", hint="remove them") from e
+            not_json = BadInventory(
+                f"line {e.lineno}: not JSON: {e.msg}", hint="correct that line, or the one above"
+            )
     try:
         value = node_to_value(compose_yaml(text))
     except NotYaml as e:
-        if broken_json and JSON_START.match(text):
-            raise BadInventory(
-                f"line {broken_json.line}: not JSON: {broken_json}",
-                hint="correct that line, or the one above",
-            ) from e
+        if not_json and SURELY_JSON.match(text):
+            raise not_json from e
         if reading := _read_line_based_inventory(text, path):
             return reading
         raise
@@ -130,11 +136,3 @@ def _read_host_list(text: str) -> RawInventory | None:
         if len(hosts) > HOSTS_LIMIT:
             raise TooManyHosts
     return RawInventory("a list of hosts", {"hosts": hosts}) if hosts else None
-
-
-def _strip_code_fence(text: str) -> str:
-    """Removes the marks of a Markdown code block around copied text. Lines keep their numbers."""
-    lines = text.strip().split("\n")
-    if len(lines) < 3 or not lines[0].startswith("```") or lines[-1].strip() != "```":
-        return text
-    return text.replace(lines[0], "", 1).rstrip().removesuffix("```")

@@ -112,11 +112,6 @@ def resolve_ssh_settings(
     try:
         with ThreadPoolExecutor(2 * (os.cpu_count() or 1)) as pool:
             return dict(zip(names, pool.map(ask, names), strict=True))
-    except FileNotFoundError:
-        raise BadInventory(
-            "only ssh can interpret this, and there is no program 'ssh'",
-            hint="install OpenSSH's client: openssh-client with apt, openssh-clients with dnf",
-        ) from None
     except UsageError as e:
         raise BadInventory(f"ssh {e.message}", hint=e.hint) from e
 

@@ -7,16 +7,16 @@ YAML changes plain words: `1.10` becomes 1.1, `no` becomes false, and `12:30` be
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import Any, NamedTuple
 
 import yaml
+from yaml.composer import Composer
 
 from overweave.core.errors import BadInventory, InventoryError
 from overweave.core.printable import to_safe_line
 
 from .decode import find_odd_characters
-from .expansion import VALUES_LIMIT, Budget, TooManyValues, weigh_text
+from .expansion import Budget, weigh_text
 from .plain import DEPTH_LIMIT, PlainScalar, make_duplicate_key_error, make_too_deep_error
 
 SIZE_LIMIT = 8 << 20
@@ -28,31 +28,24 @@ TAG_BY_NODE_TYPE = {
     yaml.SequenceNode: f"{TAG_PREFIX}seq",
     yaml.MappingNode: f"{TAG_PREFIX}map",
 }
-
-_Loader: type[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-"""libyaml's is ten times as fast, but PyYAML lacks it on some systems."""
-_Composer: type[Any] = yaml.composer.Composer
 NUMBER_AND_BOOL_TAGS = tuple(f"{TAG_PREFIX}{name}" for name in ("int", "float", "bool"))
 
 
-class _TextOnlyLoader(_Loader):  # type: ignore[misc]
-    """A YAML loader that keeps unquoted values as strings, instead of guessing numbers and booleans."""
+class TextLoader(Composer, yaml.CBaseLoader):
+    """Builds a tree in which every scalar is a string. libyaml parses, but Python's composer takes the place
+    of its own, which refuses an anchor that is defined again. YAML and Compose allow that."""
 
-    def resolve(self, kind: type[yaml.Node], value: object, implicit: object) -> str:
-        """Return the YAML tag for a node by its kind alone, so that every scalar is a string."""
-        return TAG_BY_NODE_TYPE[kind]
+    def __init__(self, text: str | bytes, noun: str = "inventory") -> None:
+        yaml.CBaseLoader.__init__(self, text)
+        Composer.__init__(self)
+        self._budget = Budget(noun)
 
-
-class _RedefiningLoader(_Composer, _TextOnlyLoader):  # type: ignore[misc]
-    """A slower loader for which an anchor may be defined again, as YAML allows. PyYAML refuses that."""
-
-    def __init__(self, text: str) -> None:
-        _Loader.__init__(self, text)
-        self.anchors: dict[str, yaml.Node] = {}
-
-    def compose_node(self, parent: object, index: object) -> Any:
-        if not self.check_event(yaml.AliasEvent):
-            self.anchors.pop(self.peek_event().anchor, None)
+    def compose_node(self, parent: Any, index: Any) -> Any:
+        # A node takes 900 bytes, so the limit must hold before the tree is whole.
+        self._budget.spend(1)
+        event: Any = self.peek_event()
+        if event.anchor and not isinstance(event, yaml.AliasEvent):
+            self.anchors.pop(event.anchor, None)
         return super().compose_node(parent, index)
 
 
@@ -69,8 +62,7 @@ def compose_yaml(text: str, noun: str = "inventory") -> yaml.Node | None:
         # YAML takes a tab for the beginning of something, even if nothing follows it.
         text = "\n".join(line if line.strip(" \t") else "" for line in text.split("\n"))
     try:
-        _refuse_too_many_values(text, noun)
-        return _compose_document(text)
+        return TextLoader(text, noun).get_single_node()
     except yaml.MarkedYAMLError as e:
         if "maximum nesting" in str(e.problem):
             raise make_too_deep_error() from e
@@ -79,25 +71,6 @@ def compose_yaml(text: str, noun: str = "inventory") -> yaml.Node | None:
         raise make_too_deep_error() from e
     except yaml.YAMLError as e:
         raise NotYaml(f"not YAML: {str(e).splitlines()[0]}") from e
-
-
-def _compose_document(text: str) -> yaml.Node | None:
-    node: yaml.Node | None
-    try:
-        node = yaml.compose(text, _TextOnlyLoader)
-    except yaml.composer.ComposerError as e:
-        if "duplicate anchor" not in str(e.context):
-            raise
-        node = yaml.compose(text, _RedefiningLoader)
-    return node
-
-
-def _refuse_too_many_values(text: str, noun: str) -> None:
-    """Count the values of a very dense text before its tree is built, which takes 900 bytes for each."""
-    if sum(map(text.count, (",", ":", "- ", "-\n", "?"))) > VALUES_LIMIT // 2:
-        values = (event for event in yaml.parse(text, _Loader) if isinstance(event, yaml.NodeEvent))
-        if next(islice(values, VALUES_LIMIT, None), None):
-            raise TooManyValues(noun)
 
 
 def node_to_value(node: yaml.Node | None) -> Any:

@@ -232,6 +232,13 @@ def answer(tmp_path, monkeypatch):
     return write
 
 
+def test_ssh_arguments_are_not_dropped_on_a_machine_without_ssh(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    text = json.dumps({"_meta": {"hostvars": {"web1": {"ansible_ssh_common_args": "-p 2299"}}}})
+    with pytest.raises(UsageError, match="ssh is not installed"):
+        parse_fleet(text)
+
+
 @pytest.mark.parametrize(
     ("saved", "said"),
     [
@@ -246,8 +253,7 @@ def answer(tmp_path, monkeypatch):
         ),
         (
             b"```ini\n[web]\nweb1\n```\n",
-            "is an inventory for Ansible between the marks of a code block\n"
-            "  -> remove its first and its last line",
+            "is between the marks of a code block\n  -> remove its first and its last line",
         ),
     ],
 )

@@ -92,7 +92,6 @@ FILE_ENCODERS = {
     "without a last line end": lambda text: text.rstrip("\n").encode(),
     "with blanks at line ends": lambda text: text.replace("\n", " \t\n").encode(),
     "behind a title": lambda text: ("\n \t\n" + text).encode(),
-    "from a page in Markdown": lambda text: f"```yaml\n{text}\n```\n".encode(),
 }
 
 
@@ -126,10 +125,10 @@ def test_enum_values_are_case_insensitive():
 
 
 @pytest.mark.parametrize("text", [NATIVE_JSON, ANSIBLE, INSPECTED_CONTEXTS])
-def test_json_accepts_tabs_comments_and_trailing_commas(text):
+def test_json_accepts_tabs_and_what_is_also_yaml(text):
     tabs = text.replace("    ", "\t").replace("\n ", "\n\t")
     assert parse_fleet(tabs).hosts == EXPECTED_HOSTS
-    assert parse_fleet(f"// mine: {{}}\n/* two\nlines */ {text} # end").hosts == EXPECTED_HOSTS
+    assert parse_fleet(f"# mine\n{text} # end").hosts == EXPECTED_HOSTS
     assert parse_fleet(text.replace("}", ",}").replace(",,", ",")).hosts == EXPECTED_HOSTS
 
 
@@ -137,8 +136,8 @@ def test_invalid_utf8_and_nul_are_reported_with_position():
     with pytest.raises(InventoryError) as caught:
         decode_text(b"web1\n# M\xfcnchen\n")
     assert str(caught.value) == (
-        "line 2, character 4: byte 0xfc is 'ü' in Windows-1252, and not UTF-8\n"
-        "  -> save the file as UTF-8, as `iconv -f WINDOWS-1252 -t UTF-8 FILE` prints it"
+        "line 2, character 4: byte 0xfc is not UTF-8\n"
+        "  -> save the file as UTF-8; `iconv -f WINDOWS-1252 -t UTF-8 FILE` converts one from Windows"
     )
     with pytest.raises(InventoryError, match="line 2 has a NUL character: this is not a text file"):
         decode_text(b"hosts:\n  a\0b:")
@@ -219,6 +218,11 @@ def test_options_passed_to_cluster_store_keep_yaml_booleans_numbers_and_nulls():
     }
 
 
+def test_alias_stands_for_the_latest_anchor_of_its_name():
+    fleet = parse_fleet("hosts: {a: {user: &u one}, b: {user: *u}, c: {user: &u two}, d: {user: *u}}")
+    assert [host.access.user for host in fleet.hosts] == ["one", "one", "two", "two"]
+
+
 def test_empty_section_equals_omitted_section():
     assert parse_fleet(
         "hosts: {a: {user: ~}}\nstore:\n  # kind: etcd\nnetworks:\nssh: null\n"
@@ -288,6 +292,16 @@ def test_empty_section_equals_omitted_section():
         (
             '{"hosts": {"a": {"port" 22}}}',
             "line 1: not JSON: Expecting ':' delimiter\n  -> correct that line, or the one above",
+        ),
+        ('// mine\n{"hosts": ["a"]}', "line 1: JSON has no comments\n  -> remove them"),
+        ('{"hosts":\n{"a": {"zone": 1 /* old */}}}', "line 2: JSON has no comments\n  -> remove them"),
+        (
+            CONTEXTS + '{"Name" "b"}',
+            "line 4: not JSON: Expecting ':' delimiter\n  -> correct that line, or the one above",
+        ),
+        (
+            f"```yaml\n{NATIVE_YAML}```\n",
+            "is between the marks of a code block\n  -> remove its first and its last line",
         ),
         ('{"hosts": {"a": {}, "a": {}}}', "'a' is given twice\n  -> keep one of them"),
         (

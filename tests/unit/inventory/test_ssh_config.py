@@ -131,6 +131,6 @@ def test_missing_ssh_program_is_reported_with_install_hint(tmp_path, monkeypatch
     with pytest.raises(UsageError) as caught:
         parse_fleet("Host web1\n")
     assert str(caught.value) == (
-        "only ssh can interpret this, and there is no program 'ssh'\n"
+        "ssh is not installed, and only it can read its configuration\n"
         "  -> install OpenSSH's client: openssh-client with apt, openssh-clients with dnf"
     )

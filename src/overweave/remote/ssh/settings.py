@@ -3,7 +3,6 @@ not know `Include`, nor all of `Match`."""
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -37,8 +36,7 @@ PASSTHROUGH_OPTIONS = (
 def apply_ssh_config(
     config: fabric.Config, user: str | None, port: int | None, ssh_config_text: str = ""
 ) -> fabric.Config:
-    """Return a copy of a Fabric configuration that resolves host settings with the ssh program. If ssh is
-    not installed, paramiko still parses the configuration files.
+    """Return a copy of a Fabric configuration that resolves host settings with the ssh program.
 
     ``user`` and ``port``, if set, are passed to ssh as -l and -p. A non-empty ``ssh_config_text`` replaces
     ssh's configuration files for the host and its jump hosts.
@@ -51,7 +49,7 @@ def apply_ssh_config(
         else _include_ssh_config_files(config)
     )
     config = config.clone()
-    if text and shutil.which("ssh"):
+    if text:
         options = (*(("-l", user) if user else ()), *(("-p", str(port)) if port else ()))
         config._set(base_ssh_config=OpenSshConfig(text, options))
     return config
@@ -76,8 +74,8 @@ class OpenSshConfig(paramiko.SSHConfig):
     def lookup(self, hostname: str) -> paramiko.SSHConfigDict:
         """Return a host's settings as the ssh program resolves them.
 
-        Tokens such as %h are expanded only in the paths of keys. Raises `UsageError` if ssh refuses its
-        configuration.
+        Tokens such as %h are expanded only in the paths of keys. Raises `UsageError` if ssh is missing or
+        refuses its configuration.
         """
         values = resolve_ssh_config(hostname, self.configuration, self._options)
         settings = paramiko.SSHConfigDict(

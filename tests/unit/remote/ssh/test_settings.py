@@ -94,6 +94,13 @@ def test_invalid_ssh_config_error_names_file_and_line(home):
     )
 
 
+def test_ssh_config_is_refused_on_a_machine_without_ssh(home, monkeypatch):
+    monkeypatch.setenv("PATH", str(home))
+    (home / "config").write_text("Include more\n")
+    with pytest.raises(UsageError, match=r"ssh: is not installed.*\n.*openssh-client"):
+        make_connection("")
+
+
 def test_inventory_key_is_also_offered_to_jump_host(home):
     (home / "own").touch()
     (home / "config").write_text("Host gate\n IdentityFile ~/.ssh/own\n")
