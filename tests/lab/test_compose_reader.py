@@ -5,6 +5,7 @@ import os
 import random
 import re
 import subprocess
+from dataclasses import replace
 
 import pytest
 from tests.lab.marks import CURRENT
@@ -116,21 +117,22 @@ def assert_host_resolves_the_same(program, bundle, name, whole, root):
             assert os.path.exists(there["source"]) == os.path.exists(here["source"]), here
 
 
-def test_own_reader_agrees_with_compose(tmp_path, monkeypatch):
+def describe_summary(project):
+    groups = [(group.services, group.reasons) for group in project.groups]
+    return project.name, project.networks, project.external, groups
+
+
+def test_own_reader_agrees_with_compose(tmp_path):
     program = ensure_engine_image(CURRENT, print).rootfs / PLUGIN.lstrip("/")
-    (tmp_path / "docker").write_text(f'#!/bin/sh\nshift; {program} "$@" && : > resolved\n')
-    (tmp_path / "docker").chmod(0o755)
     for number, files in enumerate(PROJECTS):
         source = write_files(tmp_path / str(number), files)
         folder = source.file.parent
-        monkeypatch.setenv("PATH", str(tmp_path))
-        by_compose = read_project(source, ["host1"])
-        assert (folder / "resolved").exists(), files
-        monkeypatch.setenv("PATH", "/nonexistent")
-        assert read_project(source, ["host1"]) == by_compose, files
-
         bundle, project = read_bundle(source, ["host1"]), ask_compose(program, folder)
-        assert bundle.summary == by_compose, files
+        # Compose's answer is a Compose file in which nothing is left to resolve.
+        resolved = write_files(tmp_path / f"{number} resolved", {MAIN: json.dumps(project)})
+        resolved = replace(resolved, profiles=("*",))
+        assert describe_summary(read_project(resolved, ["host1"])) == describe_summary(bundle.summary), files
+        assert read_project(source, ["host1"]) == bundle.summary, files
         assert {name: describe_by_reader(service) for name, service in bundle.services.items()} == {
             name: describe_by_compose(project, name, folder) for name in project["services"]
         }, files

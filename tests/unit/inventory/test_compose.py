@@ -59,6 +59,24 @@ CASES = {
         },
         ["myshop_back 10.2.0.0/24"],
     ),
+    "an override has another subnet": (
+        {
+            MAIN: APP + "networks: {default: {ipam: {config: [{subnet: 10.1.0.0/24, gateway: 10.1.0.9}]}}}",
+            OVERRIDE: "networks: {default: {ipam: {config: [{subnet: 10.2.0.0/24}]}}}",
+        },
+        ["myshop_default 10.2.0.0/24"],
+    ),
+    "an override adds to a subnet": (
+        {
+            MAIN: APP + "networks: {default: {ipam: {config: [{subnet: 10.1.0.0/24, gateway: 10.1.0.9}]}}}",
+            OVERRIDE: "networks: {default: {ipam: {config: [{subnet: 10.1.0.0/24, ip_range: 10.1.0.0/25}]}}}",
+        },
+        ["myshop_default 10.1.0.0/24"],
+    ),
+    "an anchor that is defined again": (
+        {MAIN: "x-a: &n [no]\nx-b: &n [back]\nservices: {app: {image: x, networks: *n}}\nnetworks: {back: }"},
+        ["myshop_back"],
+    ),
     "COMPOSE_FILE": (
         {MAIN: APP, OVERRIDE: "name: wrong", "b.yml": "name: right", ".env": f"COMPOSE_FILE={MAIN}:b.yml"},
         ["right_default"],
@@ -108,11 +126,6 @@ services:
   metrics: {image: x, network_mode: "service:web"}
 volumes: {data: }
 """
-
-
-@pytest.fixture(autouse=True)
-def _hide_compose(monkeypatch):
-    monkeypatch.setenv("PATH", "/nonexistent")
 
 
 def write_files(parent, files, encoding="utf-8", newline=None):
@@ -241,13 +254,9 @@ def test_one_option_names_a_file_with_its_override(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     "text", ["#" * (MAX_FILE_BYTES + 1), f"x-a: [{'1,' * 1_000_001}]"], ids=["bytes", "values"]
 )
-def test_limits_apply_before_compose_is_started(tmp_path, monkeypatch, text):
-    (tmp_path / "docker").write_text('#!/bin/sh\n: > "$0.ran"')
-    (tmp_path / "docker").chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path))
+def test_limits_apply_to_included_files(tmp_path, text):
     with pytest.raises(ComposeError, match=r"larger than|more than"):
         describe_networks(write_files(tmp_path, {MAIN: "include: [big.yml]", "big.yml": text}))
-    assert not (tmp_path / "docker.ran").exists()
 
 
 def test_secrets_need_not_be_set_and_are_not_kept(tmp_path):
@@ -273,6 +282,14 @@ def test_secrets_need_not_be_set_and_are_not_kept(tmp_path):
         ({MAIN: "name: $A\n" + APP, ".env": "A=xx\n" + "A=$A$A\n" * 99}, "more than 1000000 values"),
         ({MAIN: "#" * MAX_FILE_BYTES + APP}, "is larger than 4 MB"),
         ({MAIN: "services: {a: {image: x, network: [back]}}"}, "line 1: the key `network` is unknown"),
+        ({MAIN: APP + "networks: {default: {subnet: x}}"}, "line 2: network default: the key `subnet`"),
+        (
+            {
+                MAIN: APP + "networks: {default: {ipam: {config: [{subnet: 10.1.0.0/24}]}}}",
+                OVERRIDE: "networks: {default: {ipam: {config: [{subnet: 'fd00::/64'}]}}}",
+            },
+            "line 1: an earlier file has another `ipam: config:`",
+        ),
         ({MAIN: APP + "network: {}"}, "line 2: the key `network` is unknown"),
         ({MAIN: "services: {a: {image: x, depends_on: [dbb]}}"}, "line 1: service a needs dbb"),
         ({MAIN: "services: {a: {image: x, volumes: ['data:/d']}}"}, "`volumes:` does not define it"),

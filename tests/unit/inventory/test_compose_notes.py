@@ -1,7 +1,5 @@
 """What reading a project says of unknown keys, and of addresses that hosts lack."""
 
-import json
-
 import pytest
 from tests.unit.inventory.test_compose import APP, MAIN, OVERRIDE, write_files
 
@@ -14,17 +12,6 @@ networks: {back: {ipam: {config: [{subnet: 172.28.0.0/24}]}}}
 services:
   db: {image: x, networks: {back: {ipv4_address: 172.28.0.5}}}
 """
-
-
-@pytest.fixture(autouse=True)
-def no_compose(tmp_path, monkeypatch):
-    monkeypatch.setenv("PATH", str(tmp_path))
-
-
-def install_compose(folder, project):
-    """Stand in for a Compose that is newer than any, and accepts the project."""
-    (folder / "docker").write_text(f"#!/bin/sh\necho '{json.dumps(project)}'\n")
-    (folder / "docker").chmod(0o755)
 
 
 @pytest.mark.parametrize(
@@ -62,19 +49,13 @@ def test_misspelt_key_of_a_network_is_refused_with_its_spelling(tmp_path):
         read_project(write_files(tmp_path, {MAIN: APP + "networks: {default: {intenal: true}}"}), ["a"])
 
 
-@pytest.mark.parametrize(
-    ("network", "notes"),
-    [
-        ({}, ()),
-        ({"new": 1}, ("network s_default: the key `new` is newer than Overweave, and has no effect",)),
-    ],
-)
-def test_keys_that_a_newer_compose_knows_are_accepted(tmp_path, network, notes):
-    services = {"app": {"image": "x", "networks": {"default": {"ipv5_address": "x"}}}}
-    project = {"name": "s", "services": services, "networks": {"default": network}}
-    install_compose(tmp_path, project)
-    source = write_files(tmp_path, {MAIN: json.dumps(project)})
-    assert read_project(source, ["a"]).notes == read_bundle(source, ["a"]).summary.notes == notes
+@pytest.mark.parametrize("text", ["new: {}", "services: {app: {new: 1}}", "networks: {default: {new: 1}}"])
+def test_key_of_a_newer_compose_is_left_to_the_hosts(tmp_path, text):
+    source = write_files(tmp_path, {MAIN: APP, OVERRIDE: text})
+    notes = read_project(source, ["a"]).notes
+    assert notes == read_bundle(source, ["a"]).summary.notes
+    assert "line 1: the key `new` is unknown, and left to Compose" in notes[0]
+    assert notes[-1].endswith("has no effect") == text.startswith("networks")
 
 
 @pytest.mark.parametrize(

@@ -54,8 +54,8 @@ def find_host_calls(model: Mapping[str, Any], env_files: Collection[Path]) -> It
 
 
 def _list_definitions(service: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """Return what each file says of a service. Compose's own answer has merged them."""
-    return [definition.body for definition in service.get("definitions", ())] or [service]
+    """Return what each file says of a service."""
+    return [definition.body for definition in service["definitions"]]
 
 
 def _read_env_file(path: Path) -> dict[str, str]:

@@ -71,11 +71,18 @@ KEYS = {
 }
 """The keys of each mapping that Overweave reads, by its path. A star stands for a name of the user's, and the
 entries of a list have the list's path."""
+MISTAKE_SIMILARITY = 0.88
+"""`intenal` is more like `internal` than this, and Compose's `pre_start` less like its older `restart`."""
 
 
 def list_unknown_keys(keys: Iterable[str], path: str) -> list[str]:
     known = KEYS[path].split()
     return [key for key in keys if key not in known and not key.startswith("x-")]
+
+
+def is_mistaken_key(key: str) -> bool:
+    """Return whether an unknown key is a known one, misspelt or misplaced, rather than a newer Compose's."""
+    return bool(get_close_matches(key[:100], " ".join(KEYS.values()).split(), 1, MISTAKE_SIMILARITY))
 
 
 def suggest_key(key: str, path: str) -> str:

@@ -1,4 +1,4 @@
-"""Resolves a project's files as `docker compose config` does, for machines that have no Compose."""
+"""Resolves a project's files as `docker compose config` does, so that this machine needs no Compose."""
 
 from __future__ import annotations
 
@@ -25,7 +25,6 @@ from .normalize import (
     require_resolved,
 )
 from .text import (
-    INSTALL_HINT,
     ComposeError,
     LimitExceeded,
     ProjectBudget,
@@ -44,6 +43,7 @@ from .variables import (
 
 MAX_FILES, MAX_DEPTH = 1000, 50
 """How many files a project may load, and how deeply `include` and `extends` may nest."""
+SECTIONS = ("networks", "volumes", "secrets", "configs")
 
 
 def list_default_env_files(folder: Path) -> list[Path]:
@@ -71,8 +71,7 @@ class ProjectLoader:
     would also have read the ``missing_env_files``.
     """
 
-    def __init__(self, sections: Sequence[str] = ("networks", "volumes", "secrets", "configs")) -> None:
-        self._sections = sections
+    def __init__(self) -> None:
         self.documents: dict[Path, dict[str, Any]] = {}
         self.env_files: list[Path] = []
         self.missing_env_files: list[Path] = []
@@ -140,9 +139,7 @@ class ProjectLoader:
             document = self._read(path)
             # Compose also replaces the variables in what we don't use.
             unused = [
-                value
-                for key, value in document.items()
-                if key not in ("services", "include", *self._sections)
+                value for key, value in document.items() if key not in ("services", "include", *SECTIONS)
             ]
             interpolate_values(unused, variables, self._used, strict=False)
             for entry in interpolate_values(
@@ -161,7 +158,7 @@ class ProjectLoader:
                     f"{path}: {key}",
                     folder,
                 )
-                for key in self._sections
+                for key in SECTIONS
             }
             model = merge_values(model, {"services": services, **sections})
         return model
@@ -234,7 +231,6 @@ def _resolve_paths(value: Any, folder: Path) -> list[Path]:
     texts = value if isinstance(value, list) else [value] if value else []
     for text in texts:
         if REMOTE_PATH.match(str(text)):
-            raise ComposeError(
-                f"{get_location(text, folder)}: this file is on another machine", hint=INSTALL_HINT
-            )
+            hint = "copy it into the project, and name the copy"
+            raise ComposeError(f"{get_location(text, folder)}: this file is on another machine", hint=hint)
     return [Path(os.path.normpath(folder / str(text))) for text in texts]

@@ -12,7 +12,6 @@ from typing import Any
 from overweave.inventory.expansion import weigh_text
 
 from .text import (
-    INSTALL_HINT,
     ComposeError,
     LimitExceeded,
     ProjectBudget,
@@ -236,6 +235,19 @@ def _is_address_pool(item: object) -> bool:
     return isinstance(item, dict) and bool(item.keys() & {"subnet", "ip_range", "gateway", "aux_addresses"})
 
 
+def _merge_pools(base: list[dict[str, Any]], override: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the later `ipam: config:`. A subnet that the earlier one has, too, keeps its settings."""
+    earlier = {str(pool.get("subnet")): pool for pool in base}
+    later = [str(pool.get("subnet")) for pool in override]
+    if {":" in subnet for subnet in earlier} - {":" in subnet for subnet in later}:
+        # Versions of Compose differ in whether the subnet of the other IP version stays.
+        raise ComposeError(
+            f"{get_location(override[0].get('subnet'), 'ipam')}: an earlier file has another `ipam: config:`",
+            hint="write `config: !override`, with all subnets",
+        )
+    return [merge_values(earlier.get(subnet), pool) for subnet, pool in zip(later, override, strict=True)]
+
+
 def merge_values(base: Any, override: Any) -> Any:
     """Merge a later file's value into an earlier one: mappings by key, and lists by appending."""
     if isinstance(override, Replacement):
@@ -249,11 +261,7 @@ def merge_values(base: Any, override: Any) -> Any:
                 merged[key] = merge_values(merged.get(key), value)
         return merged
     if isinstance(base, list) and isinstance(override, list) and base != override:
-        if base and (pool := next(filter(_is_address_pool, override), None)):
-            # Versions of Compose differ in how they merge these.
-            raise ComposeError(
-                f"{get_location(pool.get('subnet'), 'ipam')}: an earlier file has another `ipam: config:`",
-                hint=f"write `config: !override`; or {INSTALL_HINT}",
-            )
+        if base and override and all(map(_is_address_pool, (*base, *override))):
+            return _merge_pools(base, override)
         return base + override
     return base if override is None else override

@@ -1,13 +1,10 @@
-"""Finds the files of a Compose project, and has Compose resolve them if it is installed."""
+"""Finds the files of a Compose project, and reads its networks and ties."""
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import shlex
-import signal
-import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -21,11 +18,11 @@ from .host_calls import find_host_calls
 from .keys import describe_unknown_keys
 from .loader import ProjectLoader, list_default_env_files
 from .networks import NetworkReader
-from .normalize import NETWORK_KEYS, index_settings, normalize_service
+from .normalize import NETWORK_KEYS, index_settings
 from .placement import group_services
-from .text import ComposeError, LimitExceeded, read_project_file
+from .text import ComposeError
 from .validate import validate_project
-from .variables import UnsetVariable, Variables, find_variable_names, get_variable, read_variables
+from .variables import Variables, find_variable_names, get_variable, read_variables
 
 DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 DEFAULT_OVERRIDES = tuple(
@@ -33,7 +30,6 @@ DEFAULT_OVERRIDES = tuple(
 )
 """Of each list, Compose takes the first file that exists."""
 PROJECT_NAME = re.compile(r"[a-z0-9][a-z0-9_-]*")
-COMPOSE_SECONDS = 120
 
 
 class ProjectFiles(NamedTuple):
@@ -121,8 +117,10 @@ def list_service_names(source: ComposeSource) -> list[str]:
 
 def read_project(source: ComposeSource, hosts: Sequence[str]) -> ComposeProject:
     """Read one project as `docker compose up` in its folder would. Raises `ComposeError`."""
-    found, loader = find_project_files(source), ProjectLoader()
-    project = summarize_project(_resolve_model(loader, found, source.project), found, loader, hosts)
+    found = find_project_files(source)
+    variables = read_variables(found.env_files, os.environ | {"PWD": str(found.folder)})
+    model, loader = resolve_whole_project(found, source.project, variables)
+    project = summarize_project(model, found, loader, hosts)
     calls = (f"{call}, so it needs a host of {call.server}" for call in project.host_calls if call.server)
     return replace(project, notes=(*project.notes, *map(_describe_address_use, project.address_uses), *calls))
 
@@ -157,7 +155,7 @@ def summarize_project(
         networks,
         tuple(reader.external),
         groups,
-        (*model.get("notes", ()), *reader.notes),
+        (*describe_unknown_keys(loader.documents.values()), *reader.notes),
         of_shell,
         reader.names,
         has_builds,
@@ -193,84 +191,12 @@ def _list_network_variables(loader: ProjectLoader) -> list[str]:
     return sorted(find_variable_names(parts) - {"COMPOSE_PROJECT_NAME"})
 
 
-def _resolve_model(loader: ProjectLoader, found: ProjectFiles, name: str) -> dict[str, Any]:
-    """Return the project as Compose resolves it, or else as our own loader does.
-
-    Compose also fails for what only the hosts need, such as a password. Its messages may quote secrets, so
-    they are never shown. It takes a variable that is not set for empty, and our loader refuses that guess.
-    """
-    for path in found.files:
-        read_project_file(path)
-    variables = read_variables(found.env_files, os.environ | {"PWD": str(found.folder)})
-    try:
-        own = loader.resolve_project(found.files, name, variables, found.profiles)
-        validate_project(own, (loader.documents[path] for path in found.files))
-    except (UnsetVariable, LimitExceeded):
-        raise
-    except ComposeError:
-        if by_compose := _run_compose_config(found, name):
-            return by_compose
-        raise
-    return _run_compose_config(found, name) or own | {
-        "notes": describe_unknown_keys(loader.documents.values())
-    }
-
-
 def resolve_whole_project(
     found: ProjectFiles, name: str, variables: Variables
 ) -> tuple[dict[str, Any], ProjectLoader]:
-    """Return a project with all that its hosts need, and the loader that has read it. Raises `ComposeError`.
-
-    Compose is asked only about a project that our loader refuses, or that has unknown keys. If it accepts a
-    refused one, as with a key that is newer than we are, it supplies the networks.
-    """
-    files = [Path(os.path.abspath(path)) for path in found.files]
-    try:
-        loader = ProjectLoader()
-        model = loader.resolve_project(files, name, variables, found.profiles)
-        validate_project(model, (loader.documents[path] for path in files))
-    except (UnsetVariable, LimitExceeded):
-        raise
-    except ComposeError:
-        if not (by_compose := _run_compose_config(found, name)):
-            raise
-        loader = ProjectLoader(("volumes", "secrets", "configs"))
-        model = loader.resolve_project(files, by_compose["name"], variables, found.profiles)
-        model["networks"] = by_compose["networks"]
-    else:
-        if (notes := describe_unknown_keys(loader.documents.values())) and not _run_compose_config(
-            found, name
-        ):
-            model["notes"] = notes
+    """Return a project with all that its hosts need, and the loader that has read it. Raises
+    `ComposeError`."""
+    files, loader = [Path(os.path.abspath(path)) for path in found.files], ProjectLoader()
+    model = loader.resolve_project(files, name, variables, found.profiles)
+    validate_project(model, (loader.documents[path] for path in files))
     return model, loader
-
-
-def _run_compose_config(found: ProjectFiles, name: str) -> dict[str, Any] | None:
-    """Return the project by `docker compose config`, or None if that is not installed or fails."""
-    folder, options = found.folder, [*found.options, *(("-p", name) if name else ())]
-    try:
-        with subprocess.Popen(
-            ("docker", "compose", *options, "config", "--format", "json"),
-            cwd=folder,
-            env=os.environ | {"PWD": str(folder)},
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-            process_group=0,
-        ) as process:
-            try:
-                output = process.communicate(timeout=COMPOSE_SECONDS)[0]
-            except BaseException:
-                # Compose is a child of `docker`, and would outlive it.
-                os.killpg(process.pid, signal.SIGKILL)
-                raise
-        # It writes a dollar sign as a Compose file would.
-        model = json.loads(output.replace(b"$$", b"$"))
-        services = {key: normalize_service(body, folder, key) for key, body in model["services"].items()}
-        return {
-            "name": model["name"],
-            "services": services,
-            **{key: model.get(key) or {} for key in ("networks", "volumes")},
-        }
-    except (OSError, subprocess.SubprocessError, ValueError, LookupError):
-        return None

@@ -11,10 +11,9 @@ from overweave.core.errors import InventoryError, UsageError
 from overweave.core.printable import to_safe_line
 from overweave.inventory.decode import decode_text
 from overweave.inventory.expansion import Budget, TooManyValues
-from overweave.inventory.yaml_text import TAG_BY_NODE_TYPE, NodeConverter, compose_yaml
+from overweave.inventory.yaml_text import TAG_BY_NODE_TYPE, NodeConverter, TextLoader, compose_yaml
 
 MAX_FILE_BYTES = 4 << 20
-INSTALL_HINT = "install Docker Compose on this machine, and Overweave lets it read the project"
 NOUN = "Compose project"
 NULL_WORDS = ("null", "Null", "NULL", "~")
 
@@ -44,7 +43,7 @@ class ComposeError(UsageError):
 
 
 class LimitExceeded(ComposeError):
-    """A project is too large to be read, also by Compose."""
+    """A project is too large to be read."""
 
 
 class ProjectBudget(Budget):
@@ -87,13 +86,11 @@ def read_project_file(path: Path, *, any_bytes: bool = False) -> str:
             data = file.read(MAX_FILE_BYTES + 1)
         if len(data) > MAX_FILE_BYTES:
             raise LimitExceeded(f"{path} is larger than {MAX_FILE_BYTES >> 20} MB", hint="split the project")
-        return decode_text(data)
+        return decode_text(data, "surrogateescape" if any_bytes else "strict")
     except OSError as e:
         hint = "the project's files must be on this machine, too"
         raise ComposeError(f"{path} can't be read: {e.strerror}", hint=hint) from e
     except InventoryError as e:
-        if any_bytes and b"\0" not in data:
-            return data.decode("utf-8-sig", "surrogateescape").replace("\r\n", "\n")
         raise _adapt_error(path, e) from e
 
 
@@ -117,8 +114,8 @@ def parse_document(text: str, path: Path, budget: ProjectBudget | None = None) -
 def list_top_keys(path: Path) -> set[str]:
     """Return the outermost keys of any YAML file, or none if it can't be read."""
     try:
-        nodes = list(yaml.compose_all(path.read_bytes(), yaml.BaseLoader))
-    except (OSError, yaml.YAMLError, RecursionError):
+        nodes = list(yaml.compose_all(path.read_bytes(), TextLoader))
+    except (OSError, yaml.YAMLError, RecursionError, TooManyValues):
         return set()
     keys = (key for node in nodes if isinstance(node, yaml.MappingNode) for key, _ in node.value)
     return {key.value for key in keys if isinstance(key, yaml.ScalarNode)}
@@ -130,7 +127,8 @@ def _adapt_error(path: object, error: InventoryError) -> ComposeError:
         return LimitExceeded(f"{path}: {error.message}", hint=error.hint)
     if "another document" in error.message:
         line = error.message.partition(":")[0]
-        return ComposeError(f"{path}, {line}: the file has several documents", hint=INSTALL_HINT)
+        hint = "give each a file of its own, and name them as --compose BASE:OVERRIDE"
+        return ComposeError(f"{path}, {line}: the file has several documents", hint=hint)
     return ComposeError(f"{path}: {error.message}", hint="" if error.hint == error.usual_hint else error.hint)
 
 

@@ -6,22 +6,22 @@ from collections.abc import Iterable, Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import Any
 
-from .keys import NETWORK, SERVICE, TOP, list_unknown_keys, suggest_key
+from .keys import NETWORK, SERVICE, TOP, is_mistaken_key, list_unknown_keys, suggest_key
 from .placement import find_dependencies
-from .text import INSTALL_HINT, ComposeError, get_location
+from .text import ComposeError, get_location
 
 
 def validate_project(model: Mapping[str, Any], documents: Iterable[Mapping[str, Any]]) -> None:
-    """Raise `ComposeError` for an unknown key, a name that nothing defines, or a cycle of dependencies."""
+    """Raise `ComposeError` for a mistaken key, a name that nothing defines, or a cycle of dependencies."""
     for document in documents:
-        _refuse_unknown_keys(document, TOP)
+        _refuse_mistaken_keys(document, TOP)
     services = model["services"]
     dependencies = {name: find_dependencies(service) for name, service in services.items()}
     for service in services.values():
         for definition in service["definitions"]:
-            _refuse_unknown_keys(definition.body, SERVICE)
+            _refuse_mistaken_keys(definition.body, SERVICE)
         for key in service.get("networks") or ():
-            _refuse_unknown_keys(model["networks"].get(key) or (), NETWORK, f"network {key}: ")
+            _refuse_mistaken_keys(model["networks"].get(key) or (), NETWORK, f"network {key}: ")
     validate_references(model)
     try:
         TopologicalSorter(dependencies).prepare()
@@ -54,7 +54,7 @@ def validate_references(model: Mapping[str, Any]) -> None:
                 raise ComposeError(f"{subject} needs {key}, and {problem}")
 
 
-def _refuse_unknown_keys(keys: Iterable[str], path: str, subject: str = "") -> None:
-    for key in list_unknown_keys(keys, path):
-        hint = suggest_key(key, path) or f"if Compose knows it, {INSTALL_HINT}"
+def _refuse_mistaken_keys(keys: Iterable[str], path: str, subject: str = "") -> None:
+    for key in filter(is_mistaken_key, list_unknown_keys(keys, path)):
+        hint = suggest_key(key, path) or "it belongs elsewhere: check its indent"
         raise ComposeError(f"{get_location(key, '')}: {subject}the key `{key}` is unknown", hint=hint)

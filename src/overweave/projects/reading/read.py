@@ -19,7 +19,6 @@ from overweave.inventory.compose.read import find_project_files, resolve_whole_p
 from overweave.inventory.compose.storage import (
     find_device,
 )
-from overweave.inventory.compose.text import INSTALL_HINT, ComposeError
 from overweave.inventory.compose.variables import (
     find_variable_names,
     iter_assignments,
@@ -71,10 +70,6 @@ def read_bundle(source: ComposeSource, hosts: Sequence[str], reading: Reading = 
         return _BundleReader(source, hosts, reading).read_bundle()
     except OSError as e:
         raise make_unreadable_error(e) from e
-    except ComposeError as e:
-        if e.hint == INSTALL_HINT:
-            e.hint = "`up` needs local files, each with one document"
-        raise
 
 
 class _BundleReader:
