@@ -25,11 +25,13 @@ from overweave.core.store_versions import check_store_version, get_version_from_
 
 from .bgp import build_bgp, read_password
 from .check import build_check_settings, build_visits
+from .hosts import GivenHost, GivenSsh
 from .hosts_option import split_ssh_target
 from .monitor import build_monitor
 from .networks import build_wanted_networks, refuse_unknown_hosts
 from .policy import build_policy
-from .schema import GivenArchive, GivenHost, GivenInventory, GivenProject, GivenSsh, GivenStore, GivenTunnel
+from .schema import GivenArchive, GivenInventory, GivenProject, GivenTunnel
+from .store import GivenStore
 from .values import refuse_unsupported_encryption
 
 

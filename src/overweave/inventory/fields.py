@@ -30,6 +30,8 @@ from .values import (
     read_word,
 )
 
+IMAGE_PATTERN = r"^[a-z0-9][a-zA-Z0-9_./:@-]{0,254}$"
+
 
 class Model(BaseModel):
     """The base class for validating a section of the inventory file. It refuses unknown keys, and treats a
@@ -83,3 +85,6 @@ Value = Annotated[JsonValue, BeforeValidator(infer_value_types)]
 
 Net = Annotated[IPv4Network, BeforeValidator(parse_subnet)]
 Mtu = Annotated[Number, Field(ge=1280, le=65535)]
+Image = Annotated[str, Field(pattern=IMAGE_PATTERN), BeforeValidator(read_word)]
+Port = Annotated[Number, Field(ge=1, le=65535)]
+Paths = Annotated[list[Text], BeforeValidator(lambda v: v if isinstance(v, list) else [v], str | list[str])]

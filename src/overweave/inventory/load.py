@@ -18,10 +18,12 @@ from . import ansible
 from .build import build_fleet
 from .decode import decode_text, read_inventory_bytes
 from .expansion import HOSTS_LIMIT, Budget, TooManyHosts, weigh_text
+from .hosts import GivenHost
 from .inventory import Inventory
 from .plain import RawInventory
 from .recognise import read_inventory
-from .schema import GivenHost, GivenInventory, explain_validation_error
+from .schema import GivenInventory
+from .validation_errors import explain_validation_error
 from .values import read_host_name
 from .yaml_text import find_key_line
 

@@ -19,10 +19,10 @@ from overweave.core.printable import to_safe_line
 
 from . import ansible, docker_contexts, ssh_config
 from .expansion import HOSTS_LIMIT, TooManyHosts
+from .hosts import parse_ssh_address
 from .hosts_option import expand_host_ranges
 from .json_text import read_json
 from .plain import NATIVE_FORMAT, RawInventory
-from .schema import parse_ssh_address
 from .yaml_text import NotYaml, compose_yaml, node_to_value
 
 YAML_KEY_LINE = re.compile(r"^[ \t-]*+[\w.\"'-]+:(?:\s|$)", re.MULTILINE)

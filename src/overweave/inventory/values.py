@@ -176,3 +176,7 @@ def refuse_unsupported_encryption(fleet: Fleet) -> None:
     """Reject, with `InventoryError`, an encrypted network whose backend can't encrypt it."""
     if ENCRYPTED in fleet.network.options and not fleet.in_swarm:
         raise make_swarm_only_error(f"network.options.{ENCRYPTED}")
+
+
+def is_port(text: str) -> bool:
+    return bool(re.fullmatch(r"[0-9]{1,5}", text)) and 0 < int(text) < 65536
