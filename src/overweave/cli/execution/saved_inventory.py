@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from overweave.cli.report.inventory_projects import format_projects, insert_projects
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import OverweaveError, UsageError
 from overweave.core.files import write_atomically
@@ -40,7 +41,7 @@ def offer_inventory(c: FleetContext, run: TaskRun, sources: Sequence[ComposeSour
         run.progress("", f"next: --save-inventory writes {benefit}")
     elif save or prompt_yes_no(f"Write {benefit}?"):
         # Imported late: most runs write none.
-        from overweave.cli.report.new_inventory import format_projects, format_short_inventory
+        from overweave.cli.report.new_inventory import format_short_inventory
 
         session = run.session
         hosts = format_short_inventory(add_given_key(c, session.wanted), session.fleet, session.found)
@@ -51,8 +52,6 @@ def offer_inventory(c: FleetContext, run: TaskRun, sources: Sequence[ComposeSour
 
 def _add_projects(run: TaskRun, path: Path | None, sources: Sequence[ComposeSource]) -> None:
     """Add the projects that an inventory lacks. If that can't be done safely, print their lines."""
-    from overweave.cli.report.new_inventory import format_projects
-
     try:
         if not (path and path.is_file()) or path.match(str(LAB_INVENTORY)):
             raise ValueError("the inventory is a lab's, or no file")
@@ -71,7 +70,6 @@ def _add_projects(run: TaskRun, path: Path | None, sources: Sequence[ComposeSour
 def add_to_inventory(path: Path, sources: Sequence[ComposeSource], wanted: Fleet) -> list[ComposeSource]:
     """Add the projects that an inventory lacks, and return them. All its lines stay as they are. Raises
     `ValueError` if it has other hosts, or would change in any other way."""
-    from overweave.cli.report.new_inventory import insert_projects
     from overweave.inventory.load import load_fleet, parse_fleet
 
     before = load_fleet(path)

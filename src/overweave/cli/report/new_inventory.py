@@ -7,16 +7,11 @@ have on these hosts. If they were set, the inventory would keep them even when t
 from __future__ import annotations
 
 import json
-import os
-import re
 import textwrap
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import fields, replace
-from ipaddress import IPv4Network
-from pathlib import Path
 
 from overweave.backends.choice import FleetBackendSupport, HostBackendSupport, assess_backend_support
-from overweave.core.compose import ComposeSource
 from overweave.core.errors import Refused
 from overweave.core.model import (
     DEFAULT_STORE_IMAGES,
@@ -36,6 +31,7 @@ from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 
 from .given_inventory import access_to_inventory_keys, find_common_values
+from .yaml_values import format_yaml_value
 
 COMMENT_COLUMN = 30
 """The column where remarks begin, as in the example."""
@@ -46,14 +42,6 @@ HEADER = """\
 # Use it with `overweave deploy-overlay --inventory FILE`, or set OVERWEAVE_INVENTORY.
 """
 SHORT_HEADER = "# Saved by `overweave up`. `overweave inventory-example` shows all keys.\n"
-PLAIN_SCALAR = re.compile(
-    r"\d+(\.\d+){3}|"
-    r"[A-Za-z][A-Za-z0-9_.-]*|/[A-Za-z0-9_./-]*|[a-z0-9][\w.-]*(/[\w.-]+)+(:[\w.-]+)?|[a-z]+:[\w.-]+"
-)
-PROJECT_LIST = re.compile(r"^compose:.*\n(?:(?:(?:#.*|\r?)\n)*[ -].*\n)*", re.MULTILINE)
-"""The key ``compose`` with its entries, without the comments that follow them."""
-YAML_KEYWORDS = {"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
-"""Words that YAML does not read as text."""
 
 
 def format_new_inventory(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> str:
@@ -312,21 +300,6 @@ def _describe_other_overlays(host: str, facts: FleetFacts, wanted: Fleet) -> Ite
             yield to_safe_line(f"{network.name} {', '.join(network.subnets)} ({network.scope})", 200)
 
 
-def format_yaml_value(value: object) -> str:
-    """Return a value as inline YAML, using JSON's syntax where a plain scalar won't do."""
-    match value:
-        case IPv4Network():
-            return str(value)
-        case Path():
-            return json.dumps(str(value.absolute()), ensure_ascii=False)
-        case list():
-            return f"[{', '.join(map(format_yaml_value, value))}]"
-        case str() if PLAIN_SCALAR.fullmatch(value) and value.lower() not in YAML_KEYWORDS:
-            return value
-        case _:
-            return json.dumps(value, ensure_ascii=False)
-
-
 def _append_comment(line: str, comment: str) -> str:
     """Return the line with an aligned comment. A long comment continues below, in the same column."""
     width = max(40, LINE_WIDTH - max(COMMENT_COLUMN, len(line) + 1) - 2)
@@ -336,40 +309,3 @@ def _append_comment(line: str, comment: str) -> str:
 
 def _find_non_default_fields(settings: BackupSchedule | Swarm) -> dict[str, object]:
     return {f.name: value for f in fields(settings) if (value := getattr(settings, f.name)) != f.default}
-
-
-def format_projects(sources: Iterable[ComposeSource], folder: Path) -> str:
-    """Return the key ``compose`` for an inventory in this folder."""
-    return "\n".join(("", "compose:", *_format_project_entries(sources, folder), ""))
-
-
-def insert_projects(text: str, sources: Iterable[ComposeSource], folder: Path) -> str:
-    """Return an inventory's text with further projects at the end of its list. That suits YAML's usual
-    style, so the caller must read the result."""
-    newline = "\r\n" if "\r\n" in text else "\n"
-    text += "" if text.endswith("\n") else newline
-    if not (found := PROJECT_LIST.search(text)):
-        return text + format_projects(sources, folder).replace("\n", newline)
-    indent = first[1] if (first := re.search(r"^( *)- ", found[0], re.MULTILINE)) else "  "
-    lines = (f"{indent}{line[2:]}{newline}" for line in _format_project_entries(sources, folder))
-    return text[: found.end()] + "".join(lines) + text[found.end() :]
-
-
-def _format_project_entries(sources: Iterable[ComposeSource], folder: Path) -> list[str]:
-    lines = []
-    for source in sources:
-        file, *overrides = (
-            format_yaml_value(os.path.relpath(path, folder)) for path in (source.file, *source.overrides)
-        )
-        lines.append(f"  - file: {file}")
-        lines += [f"    overrides: [{', '.join(overrides)}]"] if overrides else []
-        lines += [f"    project: {format_yaml_value(source.project)}"] if source.project else []
-        env_files = (format_yaml_value(os.path.relpath(path, folder)) for path in source.env_files)
-        for key, values in (
-            ("env_files", list(env_files)),
-            ("profiles", list(map(format_yaml_value, source.profiles))),
-            ("fleet_socket", list(map(format_yaml_value, source.fleet_socket or ()))),
-            ("separate_data", list(map(format_yaml_value, source.separate_data))),
-        ):
-            lines += [f"    {key}: [{', '.join(values)}]"] if values else []
-    return lines

@@ -12,7 +12,7 @@ from tests.unit.cli.shell.test_mistakes import run_cli
 
 from overweave.cli.execution.fleet import load_fleet
 from overweave.cli.execution.projects import Selection, choose_sources, list_all_sources
-from overweave.cli.report.new_inventory import format_projects
+from overweave.cli.report.inventory_projects import format_projects
 from overweave.core.errors import UsageError
 from overweave.inventory.compose.read import read_project_name
 

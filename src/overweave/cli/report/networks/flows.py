@@ -9,10 +9,10 @@ from rich.text import Text
 
 from overweave.agent.model.policy import EGRESS, INGRESS
 from overweave.cli.report.cuts import format_rule_numbers
-from overweave.cli.report.new_inventory import format_yaml_value
 from overweave.cli.report.serialise import JsonObject, build_json_report, pick_attributes, to_json_value
 from overweave.cli.report.terminal import HangingLine, create_plain_table
 from overweave.cli.report.truncation import render_omitted_count, split_at_limit
+from overweave.cli.report.yaml_values import format_yaml_value
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
 from overweave.traffic.flows.model import Flow, FlowParty, NetworkFlows, sum_flows_by_name
