@@ -5,9 +5,10 @@ from __future__ import annotations
 import hashlib
 import secrets
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 from overweave.agent.model.comparison import MISSING, NETWORK, Difference, compare_container
 from overweave.agent.model.shapes import read_container
@@ -157,41 +158,60 @@ def _list_host_only(
             )
 
 
+class _Verdict(NamedTuple):
+    """What Compose says of a host's services. Those of which it can't tell are in neither."""
+
+    recreated: Collection[str] = ()
+    kept: Collection[str] = ()
+
+
 def foresee_adoption(
     session: Session, adoption: Adoption, packer: Packer, files: Mapping[str, FileChanges]
 ) -> Adoption:
     """Return an adoption that knows which services get new containers: by Compose's word, or for what Compose
-    does not see."""
+    does not see. A service whose fate is open gets no entry."""
     decided = packer.decisions
-    bundle = decided.bundle
-    staying = (pair for pair in adoption.differences if pair[1] in decided.hosts[pair[0]])
-    by_host = group_by_key((host, name) for name, host in staying if (host, name) not in decided.removed)
-
-    def ask_compose(host: str) -> dict[tuple[str, str], bool]:
-        # Compose would stop at an image that is yet to come.
-        images = {name: decided.images.get_image(bundle, host, name) for name in by_host[host]}
-        names = [name for name, image in images.items() if decided.states[host].get_image(image).id]
-        if not names:
-            return {}
-        no_deps = not decided.around.has_old_compose(host) or names != decided.local[host]
-        top = f"/run/overweave-{secrets.token_hex(8)}"
-        scratch = packer.shipments[host].move_to_scratch(top)
-        arguments = scratch.wanted_files, scratch.scopes, top, scratch.folder, names, no_deps
-        with bundle.remote.open(session, host, foresee_recreations, *arguments) as request:
-            recreated = request.send_files(scratch.files)
-        return {} if recreated is None else {(name, host): name in recreated for name in names}
-
-    answers = session.each(by_host, ask_compose).all()
+    staying = group_by_key(
+        (host, name)
+        for name, host in adoption.differences
+        if host in decided.hosts[name] and (host, name) not in decided.removed
+    )
+    verdicts = session.each(staying, lambda host: _ask_compose(session, packer, host, staying[host])).all()
     recreations = {}
     for (name, host), differences in adoption.differences.items():
-        answer = answers.get(host, {}).get((name, host))
+        is_leaving = name not in staying.get(host, ())
         is_detached = any((found.aspect, found.kind) == (NETWORK, MISSING) for found in differences)
-        is_staying = name in by_host.get(host, ())
-        if answer or is_detached or not is_staying or _is_outdated(packer, files[host], name, host):
+        verdict = verdicts.get(host, _Verdict())
+        if (
+            is_leaving
+            or is_detached
+            or name in verdict.recreated
+            or _is_outdated(packer, files[host], name, host)
+        ):
             recreations[name, host] = True
-        elif answer is False and not _may_change(packer, name, host):
+        elif name in verdict.kept and not _may_change(packer, name, host):
             recreations[name, host] = False
     return replace(adoption, recreations=recreations)
+
+
+def _ask_compose(session: Session, packer: Packer, host: str, services: Sequence[str]) -> _Verdict:
+    """Ask a host's Compose what it would do to some services, if it had the run's files."""
+    decided = packer.decisions
+    bundle = decided.bundle
+    # Compose would stop at an image that is yet to come.
+    images = {name: decided.images.get_image(bundle, host, name) for name in services}
+    names = [name for name, image in images.items() if decided.states[host].get_image(image).id]
+    if not names:
+        return _Verdict()
+    no_deps = not decided.around.has_old_compose(host) or names != decided.local[host]
+    top = f"/run/overweave-{secrets.token_hex(8)}"
+    scratch = packer.shipments[host].move_to_scratch(top)
+    arguments = scratch.wanted_files, scratch.scopes, top, scratch.folder, names, no_deps
+    with bundle.remote.open(session, host, foresee_recreations, *arguments) as request:
+        recreated = request.send_files(scratch.files)
+    if recreated is None:
+        return _Verdict()
+    return _Verdict(recreated={*names}.intersection(recreated), kept={*names}.difference(recreated))
 
 
 def _is_outdated(packer: Packer, changes: FileChanges, name: str, host: str) -> bool:

@@ -6,7 +6,7 @@ it is for a round, and each round is a change like any other.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -15,7 +15,9 @@ from overweave.core.grouping import group_by_key
 from overweave.fleet.session import Session
 from overweave.projects.hosts.placement import Wishes
 from overweave.projects.planning.intent import Intent
+from overweave.projects.planning.members import SetChange
 from overweave.projects.planning.model import ProjectPlan
+from overweave.projects.steps.members import Member
 from overweave.projects.steps.services import StopServices
 from overweave.projects.survey.facts import find_placement
 from overweave.remote.steps import Plan, Stage, Step
@@ -68,34 +70,57 @@ def find_interim_places(project: ProjectPlan, intent: Intent, *, mends_first: bo
     ``mends_first``, no healthy member leaves in a round in which a sick one is mended."""
     if project.is_joint:
         return {}
-    former, places = find_placement(project.states)["services"], dict[str, Sequence[str]]()
     sets = [found for found in project.sets if found.takes_turns]
     well = {member for found in sets for member in found.well}
-    leaving = [
-        (n, host) for found in sets for n, host in found.leaving if host not in project.hosts.get(n, ())
-    ]
-    ties = {name: tuple(group.services) for group in project.bundle.summary.groups for name in group.services}
-    by_ties = group_by_key(
-        (ties[name], (name, host))
-        for name, host in sorted(leaving, key=lambda member: member in well)
-        if name in project.hosts and name in former
-    )
-    busy = [found for found in sets if mends_first and {*found.sick} - {*found.successors}]
-    for services, members in by_ties.items():
-        own = [found for found in sets if {*members}.intersection(found.leaving)]
-        name, _ = members[0]
+    # A set is occupied once this round mends or moves one of its members.
+    occupied = [found for found in sets if mends_first and {*found.sick} - {*found.successors}]
+    places: dict[str, Sequence[str]] = {}
+    for services, movers in _group_movers(project, sets, well).items():
+        their_sets = [found for found in sets if {*movers}.intersection(found.leaving)]
+        has_room = not any(found in occupied for found in their_sets)
+        is_first_sick = movers[0] not in well
         # An answer such as --start-empty is meant for the new host.
-        must_go = members[0] not in well or any(map(intent.choices.gives_up_host, services))
-        count = 1 if must_go or not any(found in busy for found in own) else 0
-        busy += own if count else []
-        if staying := [*dict.fromkeys(host for _, host in members)][count:]:
-            waiting = [host for host in project.hosts[name] if host not in former[name]][count:]
-            hosts = [
-                *(host for host in _list_final_hosts(project, intent, name) if host not in waiting),
-                *staying,
-            ]
+        gives_up_host = any(map(intent.choices.gives_up_host, services))
+        moves_first = has_room or is_first_sick or gives_up_host
+        if moves_first:
+            occupied += their_sets
+        if hosts := _list_interim_hosts(project, intent, movers, moves_first=moves_first):
             places |= {service: hosts for service in services if service in project.hosts}
     return places
+
+
+def _group_movers(
+    project: ProjectPlan, sets: Sequence[SetChange], well: Collection[Member]
+) -> dict[tuple[str, ...], list[Member]]:
+    """Return the members that move to other hosts, the sick first, by the services that must share a host
+    with them."""
+    placed_before = find_placement(project.states)["services"]
+    movers = [
+        (name, host)
+        for found in sets
+        for name, host in found.leaving
+        if name in placed_before and name in project.hosts and host not in project.hosts[name]
+    ]
+    movers.sort(key=lambda member: member in well)
+    ties = {name: tuple(group.services) for group in project.bundle.summary.groups for name in group.services}
+    return group_by_key((ties[name], (name, host)) for name, host in movers)
+
+
+def _list_interim_hosts(
+    project: ProjectPlan, intent: Intent, movers: Sequence[Member], *, moves_first: bool
+) -> list[str]:
+    """Return the hosts of tied services while their ``movers`` wait; none if nobody has to. With
+    ``moves_first``, the first old host gives way to the first new one."""
+    name, _ = movers[0]
+    hosts_before = find_placement(project.states)["services"][name]
+    kept_old = [*dict.fromkeys(host for _, host in movers)]
+    postponed_new = [host for host in project.hosts[name] if host not in hosts_before]
+    if moves_first:
+        kept_old, postponed_new = kept_old[1:], postponed_new[1:]
+    if not kept_old:
+        return []
+    final = _list_final_hosts(project, intent, name)
+    return [*(host for host in final if host not in postponed_new), *kept_old]
 
 
 def _list_final_hosts(project: ProjectPlan, intent: Intent, name: str) -> list[str]:

@@ -9,7 +9,7 @@ from overweave.agent.model.members import list_members
 from overweave.agent.model.placement import Placement, ServiceContainer
 from overweave.core.frozen import frozen
 from overweave.projects.steps.members import AwaitMembers, Member, describe_members
-from overweave.projects.survey.facts import HostState, find_placement
+from overweave.projects.survey.facts import HostState, States, find_placement
 
 from .decisions import Decisions
 from .mending import UNCONFIRMED
@@ -137,42 +137,65 @@ def list_set_changes(
 ) -> list[SetChange]:
     """Return what a run does to each set. It ends with a ``placement``, stops the ``leaving`` containers
     before all starts, and adopts the ``spared`` ones as they are."""
-    states, former = decided.states, find_placement(decided.states)
-
-    def has_finished(name: str, host: str) -> bool:
-        return host in states and any(c.has_finished for c in states[host].list_containers(name))
-
-    def is_only_awaited(member: Member) -> bool:
-        return starts[member] == UNCONFIRMED or member in spared
-
-    def is_left_sick(member: Member) -> bool:
-        """Return whether a member has fallen ill by itself, and the run has nothing new for it. One that has
-        never been ready may have a bad release, which must get no further."""
-        name, host = member
-        return is_only_awaited(member) and _was_ready(states[host], name) and not is_well(states[host], name)
-
-    def describe_set(all_services: Sequence[str]) -> SetChange:
+    states, changes = decided.states, []
+    for all_services in decided.members:
         services = [name for name in all_services if name not in placement["jobs"]]
-        present = [(n, host) for n in services for host, state in states.items() if state.list_containers(n)]
-        running = [(name, host) for name, host in present if states[host].runs(name)]
-        placed = [member for member in list_members(placement, services) if not has_finished(*member)]
-        before = {*list_members(former, services), *present}
-        needed = [member for member in placed if member in before] if before <= {*placed} else placed
-        started = [member for member in needed if member in starts and not is_left_sick(member)]
-        stopping = [m for m in started if m in running and m not in leaving and not is_only_awaited(m)]
-        well = [(name, host) for name, host in running if is_well(states[host], name)]
-        return SetChange(
-            decided,
-            services,
-            is_serving=any(may_serve(states[host], name) for name, host in running),
-            needed=needed,
-            well=well,
-            leaving=[member for member in running if member in leaving],
-            starting=[member for member in started if member not in stopping],
-            stopping=sorted(stopping, key=lambda m: (m in well, is_serving(states[m[1]], m[0]))),
+        needed = _list_needed(states, placement, services)
+        running = [(name, host) for name, host in _list_present(states, services) if states[host].runs(name)]
+        starting, stopping = [], []
+        for member in (member for member in needed if member in starts):
+            if starts[member] == UNCONFIRMED or member in spared:
+                # The run has nothing new for this one, and only awaits it.
+                if not _has_fallen_ill(states, member):
+                    starting.append(member)
+            elif member in running and member not in leaving:
+                stopping.append(member)
+            else:
+                starting.append(member)
+        changes.append(
+            SetChange(
+                decided,
+                services,
+                is_serving=any(may_serve(states[host], name) for name, host in running),
+                needed=needed,
+                well=[(name, host) for name, host in running if is_well(states[host], name)],
+                leaving=[member for member in running if member in leaving],
+                starting=starting,
+                stopping=sorted(stopping, key=lambda member: _rate_health(states, member)),
+            )
         )
+    return changes
 
-    return [describe_set(services) for services in decided.members]
+
+def _list_present(states: States, services: Sequence[str]) -> list[Member]:
+    """Return the members that have a container."""
+    return [(name, host) for name in services for host in states if states[host].list_containers(name)]
+
+
+def _list_needed(states: States, placement: Placement, services: Sequence[str]) -> list[Member]:
+    """Return the members that count for a cluster. If it only grows, the new ones don't. If one goes, they
+    may be its successors, and do."""
+    placed = [
+        (name, host)
+        for name, host in list_members(placement, services)
+        if host not in states or not any(c.has_finished for c in states[host].list_containers(name))
+    ]
+    before = {*list_members(find_placement(states), services), *_list_present(states, services)}
+    only_grows = before <= {*placed}
+    return [member for member in placed if member in before] if only_grows else placed
+
+
+def _has_fallen_ill(states: States, member: Member) -> bool:
+    """Return whether a member has become sick by itself, so that waiting for it is in vain. One that has
+    never been ready may have a bad release instead, which must get no further."""
+    name, host = member
+    return _was_ready(states[host], name) and not is_well(states[host], name)
+
+
+def _rate_health(states: States, member: Member) -> tuple[bool, bool]:
+    """Return a key that sorts the sick first, and then those that don't serve yet."""
+    name, host = member
+    return is_well(states[host], name), is_serving(states[host], name)
 
 
 def describe_risks(sets: Iterable[SetChange], waits: Iterable[AwaitMembers]) -> Iterator[str]:
