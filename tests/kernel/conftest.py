@@ -3,6 +3,7 @@
 from contextlib import ExitStack
 
 import pytest
+from tests.kernel.namespaces import Namespace
 from tests.kernel.project_fleet.history import open_hosts
 from tests.kernel.routed_fleet import Fleet
 from tests.kernel.spaces import create_bridged_namespaces
@@ -18,6 +19,12 @@ def spaces():
 def stack():
     with ExitStack() as made:
         yield made
+
+
+@pytest.fixture
+def peer(stack):
+    """The far end of a host's cables."""
+    return Namespace(stack)
 
 
 @pytest.fixture

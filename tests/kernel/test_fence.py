@@ -23,15 +23,10 @@ FLUSH_CHAINS, FLUSH_POLICIES = "iptables -t raw -F; ip6tables -t raw -F", "ip xf
 
 
 @pytest.fixture
-def lost(stack):
-    return Namespace(stack)
-
-
-@pytest.fixture
-def host(stack, lost):
+def host(stack, peer):
     host = Namespace(stack)
-    host.connect("eth0", lost, "eth0")
-    for one, (ipv4, ipv6) in ((host, OWN), (lost, LOST)):
+    host.connect("eth0", peer, "eth0")
+    for one, (ipv4, ipv6) in ((host, OWN), (peer, LOST)):
         one.sh(f"ip address add {ipv4}/24 dev eth0; ip address add {ipv6}/64 dev eth0")
         one.listen(7946)
     (host.root / "run/fence.sh").write_text(read_bundled_script("network/planning/fence.sh"))
@@ -58,14 +53,14 @@ def can_connect(source, address, seconds):
 
 
 @pytest.mark.parametrize("removals", [[FLUSH_CHAINS], [FLUSH_POLICIES], [FLUSH_CHAINS, FLUSH_POLICIES]])
-def test_gossip_passes_only_without_both_layers(host, lost, removals):
+def test_gossip_passes_only_without_both_layers(host, peer, removals):
     host.sh("; ".join(removals))
     is_open = len(removals) == 2
     seconds = ARRIVAL_SECONDS if is_open else SILENCE_SECONDS
-    for own, peer in zip(OWN, LOST, strict=True):
-        assert_arrives(lost, host, own, 22)
-        assert_arrives(lost, host, own, 7946, expected=is_open)
-        assert can_connect(lost, own, seconds) == can_connect(host, peer, seconds) == is_open
+    for own, lost in zip(OWN, LOST, strict=True):
+        assert_arrives(peer, host, own, 22)
+        assert_arrives(peer, host, own, 7946, expected=is_open)
+        assert can_connect(peer, own, seconds) == can_connect(host, lost, seconds) == is_open
     assert read_fence(host).dropped == (set() if is_open else {*LOST})
 
 
@@ -90,11 +85,11 @@ def test_whole_fence_is_not_written_again(host):
     assert "-restore" not in host.sh(f"{WRITE.replace('sh ', 'sh -x ', 1)} 2>&1")
 
 
-def test_fence_drops_exactly_its_addresses_and_leaves_foreign_policies(host, lost):
+def test_fence_drops_exactly_its_addresses_and_leaves_foreign_policies(host, peer):
     host.sh(f"ip xfrm policy add src {OTHER} proto 17 dport 53 dir in action block priority 7946")
     host.sh(f"sh /run/fence.sh {OTHER}")
-    assert_arrives(lost, host, OWN[0], 7946)
-    assert_dropped(lost, host, OWN[0], 7946, OTHER)
+    assert_arrives(peer, host, OWN[0], 7946)
+    assert_dropped(peer, host, OWN[0], 7946, OTHER)
     assert read_fence(host).dropped == {OTHER}
     left = host.sh("sh /run/fence.sh; sh /run/fence.sh; iptables-save; ip6tables-save; ip xfrm policy")
     assert "dport 53" in left

@@ -24,11 +24,6 @@ nsenter --net=/run/docker/netns/1-abc bridge fdb add 02:42:0a:00:00:09 dev vx-00
 
 
 @pytest.fixture
-def peer(stack):
-    return Namespace(stack)
-
-
-@pytest.fixture
 def host(stack, peer):
     host = Namespace(stack)
     host.connect("eth0", peer, "eth0")

@@ -353,7 +353,7 @@ def test_rollback_of_a_renamed_service_starts_no_second_writer(shop):
     assert [c.service for c in shop.c.engine.containers] == ["db"]
 
 
-def test_containers_are_listed_once_however_many_volumes_a_project_has(shop, monkeypatch):
+def test_containers_are_listed_once_however_many_volumes_a_project_has(shop):
     volumes = [f"v{number}" for number in range(30)]
     shop.folder.mkdir()
     services = {"db": {"image": "web", "volumes": [f"{name}:/{name}" for name in volumes]}}
@@ -361,15 +361,15 @@ def test_containers_are_listed_once_however_many_volumes_a_project_has(shop, mon
         json.dumps({"services": services, "volumes": dict.fromkeys(volumes)})
     )
     shop.up("--place=db=c")
-    asked, answer = [], shop.c.engine.answer
-    monkeypatch.setattr(shop.c.engine, "answer", lambda path: asked.append(path) or answer(path))
+    asked = []
+    shop.c.engine.on_get = asked.append
     shop.plan()
-    assert asked.count("/containers/json?all=1") <= 2
+    assert asked.count("/containers/json?all=1") in (1, 2)
 
 
-def test_inspection_ends_with_its_connection_although_the_engine_hangs(shop, monkeypatch):
+def test_inspection_ends_with_its_connection_although_the_engine_hangs(shop):
     is_asked, may_answer = threading.Event(), threading.Event()
-    monkeypatch.setattr(shop.start().c.engine, "answer", lambda path: is_asked.set() or may_answer.wait())
+    shop.start().c.engine.on_get = lambda path: is_asked.set() or may_answer.wait()
     (patience := threading.Timer(30, may_answer.set)).start()
     # Closing waits for the program's end.
     with RemoteProject("shop").open(tool.open_session([shop.c]), "c", list_copies):

@@ -205,12 +205,12 @@ def test_printed_way_back_moves_a_service_that_has_started_on_its_target(shop):
     assert shop.list_served() == {"c": ["later", "row"]}
 
 
-def test_loss_of_the_target_is_the_cause_when_a_service_that_needs_it_fails(shop, monkeypatch):
+def test_loss_of_the_target_is_the_cause_when_a_service_that_needs_it_fails(shop):
     def lose_target(container):
         container.is_running, container.exit_code = False, 1
-        monkeypatch.setattr(shop.b, "ask", cut_off)
+        shop.b.on_ask = cut_off
 
-    def cut_off(*queries):
+    def cut_off():
         raise ConnectionProblem("the ssh connection is gone", host="b")
 
     shop.start()

@@ -51,11 +51,6 @@ OVERLAY_PACKETS = {
 
 
 @pytest.fixture
-def peer(stack):
-    return Namespace(stack)
-
-
-@pytest.fixture
 def host(stack, peer):
     host = Namespace(stack)
     for cable in ("eth0", "overweave0"):

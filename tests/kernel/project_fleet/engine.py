@@ -51,6 +51,7 @@ class Engine:
     while it runs; `Container` says how one fails, or ends. ``on_command`` gets the words of each command
     before it is run, and may raise `DockerError`. ``on_inspect`` gets each container that is inspected.
     ``on_replace`` gets one that Compose is about to stop for its successor, and may raise `DockerError`.
+    ``on_get`` gets the path of each GET to the API, before it is answered.
 
     `VOLUMES` has the images that declare one. Any image can be pulled, unless the
     engine ``fails_to_pull``. Containers get addresses only in the ``networks`` that a test has added.
@@ -58,7 +59,7 @@ class Engine:
 
     def __init__(self, name: str, root: Path):
         self.name, self.root, self.on_start = name, root, lambda container: None
-        self.on_command = lambda words: None
+        self.on_command = self.on_get = lambda asked: None
         self.on_inspect = self.on_replace = lambda container: None
         self.containers: list[Container] = []
         self.volumes: dict[str, dict] = {}
@@ -82,6 +83,7 @@ class Engine:
 
     def answer(self, path):
         """Return the answer of the API to a GET; None for a 404."""
+        self.on_get(path)
         route, _, query = path.partition("?")
         match route.split("/")[1:]:
             case ["containers", "json"] if query in ("", "all=1"):

@@ -171,10 +171,11 @@ class Disk:
 
 
 class Host:
-    """``faults`` has the commands that its engine does not implement. They fail the test at `close`."""
+    """``faults`` has the commands that its engine does not implement. They fail the test at `close`.
+    ``on_ask`` is called before it answers questions, and may raise."""
 
     def __init__(self, name):
-        self.faults, self.disks = [], []
+        self.faults, self.disks, self.on_ask = [], [], lambda: None
         self.name, self.on_send, self.kills_programs = name, lambda data: data, False
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self._keeper = subprocess.Popen(
@@ -230,6 +231,7 @@ class Host:
 
     def ask(self, *queries):
         """Answer questions whose answers don't change, such as that for Compose's version."""
+        self.on_ask()
         for query in (query for query in queries if query.words not in self._answers):
             with self._open(query.words) as process:
                 output = process.stdout.read().decode()
@@ -247,6 +249,7 @@ class Host:
         self.engine.stop_all()
         self.do(WIPE)
         self.disks.clear()
+        self.on_ask = lambda: None
         (self.root / "run/bin/rsync").unlink(missing_ok=True)
         on_start, self.engine = self.engine.on_start, Engine(self.name, self.root)
         self.engine.on_start = on_start
