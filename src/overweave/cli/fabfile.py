@@ -4,4 +4,4 @@ from fabric.main import program
 
 from .program import adopt
 
-adopt(program, add_tasks=True)
+adopt(program)

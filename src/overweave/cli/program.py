@@ -46,8 +46,8 @@ def _runs_no_task(words: Sequence[str]) -> bool:
     return is_asking and len(words) <= 2 and (words[0][:1] != "-" or words[0] in (*HELP_FLAGS, *LIST_FLAGS))
 
 
-def adopt(program: Any, *, add_tasks: bool = False) -> None:
-    """Turn the running `fab` program into an `OverweaveProgram` by changing its class. ``add_tasks`` adds
+def adopt(program: Any) -> None:
+    """Turn the running `fab` program into an `OverweaveProgram` by changing its class, which adds
     Overweave's tasks to the fabfile's.
 
     Fabric creates its program before it loads a fabfile, and offers no other hook.
@@ -57,7 +57,7 @@ def adopt(program: Any, *, add_tasks: bool = False) -> None:
 
     program.__class__ = OverweaveProgram
     program.executor_class = FleetExecutor
-    program.adds_tasks |= add_tasks
+    program.adds_tasks = True
 
 
 def main() -> None:

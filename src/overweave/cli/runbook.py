@@ -19,7 +19,7 @@ from overweave.core.errors import OverweaveError, UsageError
 from overweave.core.frozen import frozen
 
 from .execution.executor import FleetContext, cluster_task
-from .execution.options import CHECKING, GONE, HELP, RUNBOOK_RECORD, RunbookRecord, find_runbook_target
+from .execution.options import CHECKING, GONE, RUNBOOK_RECORD, RunbookRecord, find_runbook_target
 from .shell import catalogue
 
 if TYPE_CHECKING:
@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     from .commands.destroy import destroy_overlay
     from .commands.doctor import doctor, repair
     from .commands.drain import drain
-    from .commands.engines import one_by_one, outcome, restart_engines, show, upgrade_engines
-    from .commands.fail_over import catch_up, require_lost_service, restore_elsewhere
+    from .commands.engines import restart_engines, upgrade_engines
+    from .commands.fail_over import catch_up, restore_elsewhere
     from .commands.flows import flows
     from .commands.hosts import add_host, include_hosts, remove_host, replace_host
     from .commands.migrate import leave_store, migrate
@@ -58,13 +58,12 @@ if TYPE_CHECKING:
         rotate_unlock_key,
         swarm_unlock_key,
         unlock_swarm,
-        uses_swarm,
     )
     from .commands.trace import trace
     from .commands.tunnel import leave_tunnel, rotate_tunnel_keys
     from .commands.up import up
     from .execution.changes import INSTRUCTION_HELP, INSTRUCTIONS, Instructions
-    from .execution.host_work import feed_service, is_host_up, reboot_host, require_backup
+    from .execution.host_work import is_host_up, reboot_host, require_backup
     from .execution.maintenance import (
         await_health,
         list_hosts,
@@ -75,19 +74,18 @@ if TYPE_CHECKING:
     )
     from .execution.projects import PROJECT_HELP, Selection
     from .execution.runner import find_backend
-    from .execution.session import Progress, confirm, session
+    from .execution.session import Progress
     from .execution.way_back import require_way_back
 
 
-FROM_STEP = {"from-step": HELP["from-step"]}
 _HELPERS = {
-    "engines": ("one_by_one", "outcome", "restart_engines", "show", "upgrade_engines"),
+    "engines": ("restart_engines", "upgrade_engines"),
     "hosts": ("include_hosts",),
     "migrate": ("leave_store",),
     "overlay": ("change_network",),
-    "fail_over": ("catch_up", "require_lost_service", "restore_elsewhere"),
+    "fail_over": ("catch_up", "restore_elsewhere"),
     "execution.changes": ("INSTRUCTION_HELP", "INSTRUCTIONS", "Instructions"),
-    "execution.host_work": ("feed_service", "is_host_up", "reboot_host", "require_backup"),
+    "execution.host_work": ("is_host_up", "reboot_host", "require_backup"),
     "execution.maintenance": (
         "await_health",
         "list_hosts",
@@ -98,12 +96,12 @@ _HELPERS = {
     ),
     "execution.projects": ("PROJECT_HELP", "Selection"),
     "execution.runner": ("find_backend",),
-    "execution.session": ("Progress", "confirm", "session"),
+    "execution.session": ("Progress",),
     "execution.way_back": ("require_way_back",),
     "status": ("wait_for_engines",),
     "store_secrets": ("rotate_agent_keys",),
     "store_servers": ("recover_quorum",),
-    "swarm": ("recover_swarm", "uses_swarm"),
+    "swarm": ("recover_swarm",),
 }
 """The modules of the names that are no tasks."""
 

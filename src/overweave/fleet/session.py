@@ -80,11 +80,6 @@ class Session:
     def fleet(self) -> Fleet:
         return self.found.fleet
 
-    @fleet.setter
-    def fleet(self, fleet: Fleet) -> None:
-        """Replace the session's fleet. Runbooks of 0.1.0 assign this property."""
-        self.continue_with(fleet)
-
     def remember(self, facts: FleetFacts) -> FleetFacts:
         """Store these facts as the session's latest, and return them."""
         self.found = facts

@@ -47,16 +47,6 @@ def wrongly(c):
 
 ns = Collection(build, status, whole, wrongly, Collection("lab", mine=status))
 """
-RELEASED_FABFILE = """
-import sys
-from pathlib import Path
-from fabric.main import program
-from overweave.cli.shell.collection import collect
-from overweave.cli.program import adopt
-
-adopt(program)
-ns = collect(Path(__file__).parent, sys.argv[1:])
-"""
 
 
 @pytest.fixture
@@ -112,15 +102,6 @@ def test_user_tasks_override_builtin_tasks_and_help_does_not_run_default_task(fa
 
 def test_calling_cluster_task_from_ordinary_fabric_task_fails_with_hint(fab):
     assert "call it only from a `@cluster_task`" in fab(USER_FABFILE, "wrongly -H web1", status=2)
-
-
-@pytest.mark.parametrize(
-    "settings", ["", "tasks: {executor_class: overweave.cli.execution.executor.FleetExecutor}"]
-)
-def test_fabfile_from_earlier_release_still_works_with_and_without_fabric_yaml(fab, tmp_path, settings):
-    if settings:
-        (tmp_path / "fabric.yaml").write_text(settings)
-    assert "web1" in fab(RELEASED_FABFILE, "show-inventory -H web1")
 
 
 def test_sudo_password_prompt_reads_from_pipe(fab):

@@ -8,15 +8,11 @@ import fabric
 import pytest
 from invoke.exceptions import Exit
 
-from overweave.checks.probing.verdict import Verdict
-from overweave.checks.proof.matrix import Matrix, PairResult
-from overweave.cli.execution import session
 from overweave.cli.execution.maintenance import spell_out_remedies
 from overweave.cli.execution.options import READING
 from overweave.cli.execution.session import show_report
-from overweave.cli.runbook import FleetContext, Step, cluster_task, follow, one_by_one
+from overweave.cli.runbook import FleetContext, Step, cluster_task, follow
 from overweave.core.errors import FleetError, Refused, UsageError
-from overweave.remote.steps import Plan, RestartEngine, Stage
 
 
 class FakeRunbook:
@@ -132,51 +128,3 @@ def test_dry_run_only_lists_steps(capsys):
     follow([Step(name, f"do {name}", lambda: book.done.append(1)) for name in "abc"], "b", dry_run=True)
     assert book.done == []
     assert capsys.readouterr().out == "step 2 of 3, b: do b\nstep 3 of 3, c: do c\n"
-
-
-def make_proof(*, green):
-    pairs = [
-        PairResult(a, b, {"icmp": Verdict(green, "")}, wanted=("icmp",))
-        for a, b in (("h1", "h2"), ("h2", "h1"))
-    ]
-    return Matrix("overweave", ("h1", "h2"), tuple(pairs), {})
-
-
-class FakeRollingRestart:
-    """Three hosts whose engines restart in turn. The proof fails after the host named by ``red``."""
-
-    def __init__(self, red=""):
-        self.done, self.red = [], red
-
-    def restart(self, *, yes=True):
-        one_by_one(
-            [Plan((Stage("engine", (RestartEngine(name, "why"),)),)) for name in ("h1", "h2", "h3")],
-            act=lambda plan: self.done.append(plan.steps[0].host),
-            proven=lambda: make_proof(green=self.done[-1] != self.red),
-            progress=session.Progress(),
-            yes=yes,
-        )
-
-
-def test_docker_restarts_host_by_host_while_connectivity_proof_keeps_passing():
-    engines = FakeRollingRestart()
-    engines.restart()
-    assert engines.done == ["h1", "h2", "h3"]
-
-
-def test_rolling_restart_stops_after_failed_connectivity_proof():
-    engines = FakeRollingRestart(red="h2")
-    with pytest.raises(Exit) as caught:
-        engines.restart()
-    assert (caught.value.code, caught.value.message) == (
-        1,
-        "overweave: not green after h2: the other hosts were not touched",
-    )
-    assert engines.done == ["h1", "h2"]
-
-
-def test_rolling_restart_requires_confirmation():
-    engines = FakeRollingRestart()
-    with pytest.raises(UsageError, match=r"Next, on h1: restart the engine\. Nobody is"):
-        engines.restart(yes=False)
-    assert engines.done == []

@@ -42,8 +42,6 @@ class Rule:
     warns: bool = False
 
 
-rule = Rule
-"""The name that runbooks of earlier versions import."""
 UNEXPLAINED_RULE = Rule(
     "unexplained",
     set(),

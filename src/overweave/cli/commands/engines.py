@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
 from functools import partial
 
 from invoke.exceptions import Exit
@@ -13,14 +12,11 @@ from overweave.cli.execution.executor import FleetContext
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import EXIT_NOT_PROVEN, make_runbook_options
 from overweave.cli.execution.runner import TaskRun, start_run
-from overweave.cli.execution.session import Progress, confirm
-from overweave.cli.report import data, plan_text, text
+from overweave.cli.report import data, text
 from overweave.cli.report.serialise import build_json_report
-from overweave.fleet.session import Session
-from overweave.operations.engines import RestartEngines, Turns, UpgradeEngines, describe_turn
+from overweave.operations.engines import RestartEngines, Turns, UpgradeEngines
 from overweave.operations.model import Outcome
 from overweave.projects.daily.downtime import survey_answering_projects
-from overweave.remote.steps import Plan
 
 from .overlay import end_with
 
@@ -62,7 +58,8 @@ def upgrade_engines(
 def _show_turn(run: TaskRun, host: str, matrix: Matrix) -> None:
     run.print(text.render_proof(matrix))
     if not matrix.failed:
-        run.progress(host, f"its engine is back, and {outcome(matrix)}")
+        verdict = f"the overlay is {matrix.summary}" if matrix.green else matrix.summary
+        run.progress(host, f"its engine is back, and {verdict}")
 
 
 def _report_turns(run: TaskRun, ended: Outcome[Turns, Turns]) -> None:
@@ -73,45 +70,9 @@ def _report_turns(run: TaskRun, ended: Outcome[Turns, Turns]) -> None:
     if matrix is None or not matrix.failed:
         return
     if turns := ended.applied.result:
-        raise _make_red_exit(turns[-1].steps[0].host)
+        host = turns[-1].steps[0].host
+        raise Exit(
+            f"overweave: not green after {host}: the other hosts were not touched", code=EXIT_NOT_PROVEN
+        )
     run.print(text.render_proof(matrix))
     end_with(matrix, run.progress)
-
-
-def _make_red_exit(host: str) -> Exit:
-    return Exit(f"overweave: not green after {host}: the other hosts were not touched", code=EXIT_NOT_PROVEN)
-
-
-def show(plans: Iterable[Plan], session: Session) -> None:
-    """Print the plans of a rolling engine restart or upgrade, for the runbooks of 0.1.0."""
-    for plan in plans:
-        text.console().print(plan_text.render_plan(plan, session.fleet.names))
-
-
-def one_by_one(
-    plans: Iterable[Plan],
-    *,
-    act: Callable[[Plan], object],
-    proven: Callable[[], Matrix],
-    progress: Progress,
-    yes: bool,
-) -> None:
-    """Apply plans that each restart one host's Docker, with a proof after each, for the runbooks of 0.1.0.
-
-    ``act`` applies a plan, and ``proven`` runs the test. Asks before each plan, unless ``yes``. Raises `Exit`
-    at the first failed test.
-    """
-    for plan in plans:
-        first = plan.steps[0]
-        confirm(describe_turn(plan), yes=yes)
-        act(plan)
-        matrix = proven()
-        text.console().print(text.render_proof(matrix))
-        if matrix.failed:
-            raise _make_red_exit(first.host)
-        progress(first.host, f"its engine is back, and {outcome(matrix)}")
-
-
-def outcome(matrix: Matrix) -> str:
-    """Summarize a connectivity test's result as a clause for a progress message."""
-    return f"the overlay is {matrix.summary}" if matrix.green else matrix.summary

@@ -15,12 +15,10 @@ from overweave.cli.execution.changes import (
 )
 from overweave.cli.execution.executor import FleetContext
 from overweave.cli.execution.host_work import require_backup
-from overweave.cli.execution.options import HOSTS, Options, exit_unless
+from overweave.cli.execution.options import Options, exit_unless
 from overweave.cli.execution.projects import Selection
 from overweave.cli.execution.runner import TaskRun, start_run
-from overweave.projects.change.answers import find_host_name
 from overweave.projects.change.kinds import Survey, for_catching_up, for_fail_over
-from overweave.projects.change.lost_services import find_lost_service
 from overweave.projects.change.model import Instructions
 from overweave.projects.planning.intent import Restore
 from overweave.projects.survey.facts import survey_started_projects
@@ -39,22 +37,6 @@ def _survey_service(run: TaskRun, service: str, selection: Selection) -> Survey:
     projects = survey_started_projects(run.session)
     meant = {name: states for name, states in projects.items() if name in names or not names}
     return survey_releases(run, meant, selection)
-
-
-def require_lost_service(
-    c: FleetContext,
-    host: str,
-    service: str,
-    inventory: str | None = None,
-    selection: Selection = NO_SELECTION,
-) -> None:
-    """Raise `Refused` unless a service is placed on a host, and that host does not answer."""
-    with start_run(c, replace(HOSTS, inventory=inventory, skip_unreachable=True)) as run:
-        name = find_host_name("", host, run.session.wanted)
-        survey = _survey_service(run, service, selection)
-        lost = find_lost_service(survey.projects, name, service, survey.away)
-        if (survivor := lost.find_survivor()) and not lost.is_failing_over:
-            raise lost.make_refusal(survivor)
 
 
 def restore_elsewhere(

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from typing import Any
-
 from rich.console import Group, RenderableType
 from rich.text import Text
 
@@ -12,7 +9,6 @@ from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import CHANGING_NETWORK, Options, make_runbook_options
 from overweave.cli.execution.runner import TaskRun, start_run
-from overweave.cli.execution.session import Progress
 from overweave.cli.report import migration, text
 from overweave.core.errors import UsageError
 from overweave.core.model import CONSUL, SWARM
@@ -117,29 +113,6 @@ def _remove_store(run: TaskRun) -> None:
     run.show(Group(text.render_proof(outcome.proof), Text(STORE_REMOVED_MESSAGE)), values)
     end_with(outcome.proof, run.progress)
     run.conclude_visits()
-
-
-def _make_run(session: Session, progress: Progress, options: Options) -> TaskRun:
-    """Wrap the session of an old runbook, which opens it without saying that the run is dry."""
-    return TaskRun(replace(session, is_dry_run=True) if options.dry_run else session, progress, options)
-
-
-def move(session: Session, to: str, progress: Progress, json: str | None = None, **options: Any) -> None:
-    """Migrate the hosts of an open session to the backend ``to``. Kept for runbooks written for version
-    0.1.0.
-
-    ``json`` is the report's path, and ``options`` are further fields of `Options`.
-    """
-    _migrate_hosts(_make_run(session, progress, Options(json=json, **options)), to)
-
-
-def take_away(session: Session, progress: Progress, json: str | None = None, **options: Any) -> None:
-    """Remove the cluster store after a migration to Swarm mode. Kept for runbooks written for version
-    0.1.0.
-
-    ``json`` is the report's path, and ``options`` are further fields of `Options`.
-    """
-    _remove_store(_make_run(session, progress, Options(json=json, **options)))
 
 
 def leave_store(

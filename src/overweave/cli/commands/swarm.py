@@ -7,14 +7,12 @@ from pathlib import Path
 from rich.console import RenderableType
 
 from overweave.backends.swarm import managers
-from overweave.backends.swarm.backend import BACKEND
 from overweave.backends.swarm.gather import gather_for_swarm
 from overweave.checks.gather import gather_facts
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
 from overweave.cli.execution.options import CHANGING_NETWORK, HOSTS, ROTATING, Options, make_runbook_options
 from overweave.cli.execution.runner import start_run
-from overweave.cli.execution.session import open_session
 from overweave.cli.report import data
 from overweave.fleet.interface.lookup import backend_of
 from overweave.operations.model import Proposal
@@ -127,12 +125,6 @@ def replace_address(c: FleetContext, host: str, options: Options = ADDRESS_OPTIO
             overlay.conclude_change(run, outcome.applied.plan, outcome.proof)
         elif outcome:
             run.show(render_proposal(run, outcome.proposal), data.plan(outcome.applied.plan))
-
-
-def uses_swarm(c: FleetContext, inventory: str | None = None) -> bool:
-    """Whether the overlay runs in a swarm, and not with a cluster store."""
-    with open_session(c, inventory) as session:
-        return backend_of(gather_facts(session).fleet) is BACKEND
 
 
 def recover_swarm(

@@ -14,8 +14,6 @@ from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
 from overweave.remote.audit import BEGIN, BROKEN_OFF, OK, STEP, format_timestamp
 
-from .findings_text import render_findings
-from .plan_text import render_plan
 from .terminal import apply_hanging_indent, create_plain_table
 from .terminal import console as console
 from .terminal import width as width
@@ -31,10 +29,6 @@ if TYPE_CHECKING:
     from overweave.backends.choice import FleetBackendSupport
     from overweave.checks.status import State
     from overweave.remote.facts.system.audit_log import AuditEntry, AuditLog
-
-
-# Released playbooks use these names.
-plan, findings = render_plan, render_findings
 
 
 def render_proof(result: Matrix) -> RenderableType:

@@ -193,6 +193,3 @@ class StepContext:
     def at(self, host: str = "") -> KeyValue:
         """Return a client that reaches the store through the given host, or through any."""
         return self.agent(host) if host and self.agent else self.store
-
-    consul = etcd = at
-    """Released names of that method."""

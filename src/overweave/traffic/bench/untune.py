@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from overweave.deploy.changes import apply_plan
 from overweave.fleet.session import Session
 from overweave.remote.facts.installed.tuning import list_installed_tunings
 from overweave.remote.steps import Plan, Stage, make_plan
@@ -19,9 +18,3 @@ def plan_untuning(session: Session, hosts: Sequence[str]) -> Plan:
     kinds = session.each(hosts, lambda host: list_installed_tunings(session.hosts[host])).all()
     steps = (make_untune_step(host, kind, UNTUNE_REASON) for host in hosts for kind in reversed(kinds[host]))
     return make_plan(Stage("tuning", tuple(steps)))
-
-
-def apply_untuning(session: Session, plan: Plan) -> None:
-    """Apply a plan that removes interface tuning, unless it is empty."""
-    if plan:
-        apply_plan(session, plan)

@@ -36,7 +36,7 @@ def look(c):
     recorded_calls.append("look")
 
 
-@cluster_task(only_looks=True)
+@cluster_task(read_only=True)
 def of_an_earlier_version(c):
     recorded_calls.append("look")
 

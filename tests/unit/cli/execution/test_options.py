@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import socket
 from pathlib import Path
 
 import fabric
 import pytest
 from invoke import Exit
 
-from overweave.cli import runbook
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import CHECKING, HELP, Options, exit_unless
 from overweave.cli.shell.collection import collect
-from overweave.core.errors import ConnectionProblem
 
 ROOT = Path(__file__).parents[4]
 CONTEXT = FleetContext(fabric.Config(), task_name="task", host_names=(), remainder="", own_ssh_config=False)
@@ -72,15 +69,6 @@ def test_every_option_of_every_task_has_help():
         if not argument.help
     ]
     assert without == []
-
-
-def test_runbook_session_still_accepts_keyword_arguments_of_earlier_releases():
-    with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))
-        names = (f"127.0.0.1:{closed.getsockname()[1]}",)
-        c = FleetContext(fabric.Config(), task_name="task", host_names=names, own_ssh_config=True)
-        with pytest.raises(ConnectionProblem), runbook.session(c, None, only_looks=True, goes_on=True):
-            pytest.fail("nothing listens there")
 
 
 def test_exit_helper_exits_with_code_1_only_if_its_condition_is_false():

@@ -124,7 +124,7 @@ def test_calling_unparsable_runbook_by_its_file_name_reports_the_syntax_error(fo
 
 def test_discovery_accepts_any_decorator_import_style(tmp_path):
     (tmp_path / "one.py").write_text(
-        "from overweave.cli import executor as of_fleet\n@of_fleet.cluster_task()\ndef one(c): 'Help.'\n"
+        "from overweave.cli import runbook as of_fleet\n@of_fleet.cluster_task()\ndef one(c): 'Help.'\n"
     )
     (tmp_path / "two.py").write_text("import fabric, overweave\n@fabric.task\ndef two(c): 'Help.'\n")
     (tmp_path / "latin.py").write_bytes(b"# coding: latin-1\n# f\xfcr\n" + USER_RUNBOOK.encode())
