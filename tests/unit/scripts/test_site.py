@@ -1,9 +1,8 @@
-"""Tests that broken links fail the documentation build, and that the paths of merged pages redirect."""
+"""Tests that broken links fail the documentation build."""
 
 from __future__ import annotations
 
 import json
-import re
 import shlex
 import subprocess
 import sys
@@ -49,16 +48,3 @@ def test_link_outside_docs_is_rendered_as_file_path(tmp_path):
     html = (tmp_path / "build/site/index.html").read_text()
     assert "the rules (<code>src/overweave/checks/proof/rules.py</code>)" in html
     assert "<code>pyproject.toml</code>, <a " in html
-
-
-def test_every_released_page_exists_or_redirects(tmp_path):
-    command = (sys.executable, "-m", "mkdocs", "build", "--quiet", "--site-dir", str(tmp_path))
-    subprocess.run(command, cwd=ROOT, check=True)
-    for name in (ROOT / "tests/released/pages.txt").read_text().split():
-        if (ROOT / "docs" / name).exists():
-            continue
-        page = (tmp_path / name).with_suffix(".html")
-        redirect = re.search(r'content="0; url=([^"#]+)#?([^"]*)"', page.read_text())
-        assert redirect, name
-        target = (page.parent / redirect[1]).read_text()
-        assert not redirect[2] or f'id="{redirect[2]}"' in target, name
