@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
+import shutil
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
+from tests.lab import drill
+from tests.lab.bed import OVERWEAVE
+from tests.lab.marks import CURRENT
 from tests.lab.outcome import ALL_PAIRS_GREEN
+from tests.lab.projects import Project, create_project_bed
+from tests.lab.test_drain import FILES
+from tests.lab.test_released import extract_release
+
+from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
@@ -80,3 +90,30 @@ def test_rolling_restart_requires_confirmation(deployed):
         "  -> add --yes to go on without asking\n"
     )
     assert deployed.pids() == before
+
+
+def test_runbook_of_a_release_maintains_a_host_of_that_release(tmp_path, tmp_path_factory):
+    release, own = tmp_path_factory.mktemp("release"), tmp_path_factory.mktemp("user")
+    former = extract_release("62237305", release)
+    shutil.copytree(release / "playbooks", own / "playbooks")
+    with create_project_bed(CURRENT, tmp_path) as bed:
+        shop, third = Project(bed, "shop"), bed.hosts[2]
+        shop.write(FILES)
+        bed.run(*shop.command("up", "--yes", *shop.place(db=3, web=3, seed=3)), **former).ok()
+        shop.on(3, "docker exec shop-db-1 sh -c 'echo row > /www/row'")
+        client = shop.on(1, "docker inspect -f '{{.Id}} {{.State.StartedAt}}' shop-client-1")
+        run = partial(bed.run, program=OVERWEAVE, cwd=own)
+        # Only the release's copy has these words.
+        assert "ON_ERROR_STOP" in run("runbook.fail-over", "--help").ok().out
+
+        with ThreadPoolExecutor() as pool:
+            words = ("runbook.maintain-host", str(third.address), "--move-data", "--run", "touch /patched")
+            maintenance = pool.submit(run, *words, *shop.hosts, "--yes", seconds=600)
+            # A lab host that reboots stays off.
+            wait_for(lambda: maintenance.done() or not third.running, 400, "the reboot")
+            assert not third.running, maintenance.result()
+            drill.power_on_hosts([third])
+        maintenance.result().ok()
+        assert shop.list_containers().keys() == {"client@1", "db@3", "web@3"}
+        assert shop.on(3, "ls /patched; docker exec shop-db-1 cat /www/row") == "/patched\nrow\n"
+        assert shop.on(1, "docker inspect -f '{{.Id}} {{.State.StartedAt}}' shop-client-1") == client
