@@ -824,7 +824,9 @@ class Site:
                 has = replace(box.tunnel.tools, wg=True, nft=True, program="wireguard-go" in step.packages)
                 box.tunnel = replace(box.tunnel, tools=has, packages=step.packages)
             case InstallTunnel():
-                assert box.tunnel.tools.complete
+                tools = box.tunnel.tools
+                assert tools.wg
+                assert tools.kernel or (tools.program and tools.device)
                 assert step.previous == box.tunnel.files
                 its = replace(box.tunnel, files=dict(step.files), enabled=True, active=True)
                 peers = its.running.peers if its.running else ()

@@ -12,7 +12,6 @@ from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.report import migration, text
 from overweave.core.errors import UsageError
 from overweave.core.model import CONSUL, SWARM
-from overweave.fleet.session import Session
 from overweave.operations.migrate.operation import FinishMigration, Migrate
 from overweave.operations.migrate.run import Migration
 from overweave.operations.model import Proposal

@@ -8,13 +8,11 @@ from rich.console import RenderableType
 
 from overweave.backends.swarm import managers
 from overweave.backends.swarm.gather import gather_for_swarm
-from overweave.checks.gather import gather_facts
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
 from overweave.cli.execution.options import CHANGING_NETWORK, HOSTS, ROTATING, Options, make_runbook_options
 from overweave.cli.execution.runner import start_run
 from overweave.cli.report import data
-from overweave.fleet.interface.lookup import backend_of
 from overweave.operations.model import Proposal
 from overweave.operations.secrets import RotateJoinTokens, RotateUnlockKey
 from overweave.operations.swarm import RecoverSwarm, ReplaceAddress, UnlockSwarm

@@ -65,11 +65,6 @@ class ApplyNetworksOutcome:
     done: Done
     proofs: Mapping[str, Matrix] = field(default_factory=dict)
 
-    @property
-    def green(self) -> bool:
-        """Whether all tested networks passed their connectivity test."""
-        return all(matrix.green for matrix in self.proofs.values())
-
 
 def gather_network_state(
     session: Session, selection: NetworkSelection = LISTED_ONLY, facts: FleetFacts | None = None

@@ -108,11 +108,6 @@ class WireGuardSupport:
     nft: bool = False
     release: str = ""
 
-    @property
-    def complete(self) -> bool:
-        """Whether the host can run WireGuard, in the kernel or in user space."""
-        return self.wg and (self.kernel or (self.program and self.device))
-
 
 def parse_public_key(text: str) -> str:
     """Validate and return a WireGuard public key, or raise `ValueError`. The key is written to the

@@ -80,22 +80,18 @@ def test_wireguard_config_files_service_state_and_installed_packages_are_parsed(
 
 
 @pytest.mark.parametrize(
-    ("words", "tools", "complete"),
+    ("words", "tools"),
     [
-        (
-            "wg\nkernel\nnft\n",
-            WireGuardSupport(wg=True, kernel=True, nft=True),
-            True,
-        ),
-        ("wg\nprogram\ndevice\n", WireGuardSupport(wg=True, program=True, device=True), True),
-        ("wg\nprogram\n", WireGuardSupport(wg=True, program=True), False),
-        ("kernel\n", WireGuardSupport(kernel=True), False),
-        ("", WireGuardSupport(), False),
+        ("wg\nkernel\nnft\n", WireGuardSupport(wg=True, kernel=True, nft=True)),
+        ("wg\nprogram\ndevice\n", WireGuardSupport(wg=True, program=True, device=True)),
+        ("wg\nprogram\n", WireGuardSupport(wg=True, program=True)),
+        ("kernel\n", WireGuardSupport(kernel=True)),
+        ("", WireGuardSupport()),
     ],
 )
-def test_wireguard_needs_wg_tool_and_kernel_or_userspace_support(words, tools, complete):
+def test_wireguard_support_is_read(words, tools):
     found = question.parse(answer_queries(question.queries, {"command -v nft": words})).tools
-    assert (found, found.complete) == (tools, complete)
+    assert found == tools
 
 
 @pytest.mark.parametrize("text", ["# ", "# a\n# \n[Peer]", "\n\n", "AllowedIPs"])
