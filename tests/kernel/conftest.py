@@ -36,6 +36,6 @@ def fleet(stack):
 def project_hosts():
     """Three hosts for `up`, which run its real program on temporary folders."""
     with open_hosts() as opened, pytest.MonkeyPatch.context() as patch:
-        # Or the tool would ask this machine's Compose at each run.
+        # No result may depend on a program of this machine, such as git.
         patch.setenv("PATH", "/nonexistent")
         yield opened

@@ -132,6 +132,6 @@ def test_connectivity_proof_reports_stopped_docker_rather_than_missing_network(s
 
 def test_single_host_fleet_never_counts_as_having_passed_connectivity_proof(swarm):
     session, site = swarm
-    session.continue_with(replace(site.fleet, hosts=site.fleet.hosts[:1]))
+    session.fleet = replace(site.fleet, hosts=site.fleet.hosts[:1])
     write_proof_record(session, site.facts())
     assert not proof_record.is_proven(session, site.facts())
