@@ -8,10 +8,11 @@ import tarfile
 import pytest
 from tests.contract.oci import write_oci_layout
 
+from overweave.agent.model.records import PROBE_LABEL
 from overweave.backends.swarm.services.probe import build_probe_spec as service_spec
 from overweave.core.command import Secret
 from overweave.core.errors import EngineError, UsageError
-from overweave.core.model import PROBE_LABEL, ImageArchive
+from overweave.core.model import ImageArchive
 from overweave.lab.waiting import wait_for
 from overweave.remote.facts.swarm.nodes import SwarmMembership, gather_nodes, parse_membership
 from overweave.remote.steps.containers import MISSING_PROGRAM_ERROR

@@ -58,9 +58,9 @@ from overweave.backends.swarm.steps.swarm_network import (
 from overweave.backends.swarm.steps.swarm_secrets import Renewal, UnlockSwarm
 from overweave.core.command import CommandResult, Secret
 from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
+from overweave.fleet.interface.advertise import ENGINE_PORT
 from overweave.fleet.interface.lookup import with_backend
 from overweave.inventory import load
-from overweave.network.underlay.addresses import ENGINE_PORT
 from overweave.network.underlay.tunnel_interface import resolve_tunnel
 from overweave.network.units.monitor import resolve_monitor
 from overweave.projects.hosts.addresses import ForgetAddresses

@@ -20,7 +20,7 @@ from overweave.checks.status import HostState, State
 from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.cli.report import findings_text, plan_text, text
 from overweave.core.findings import error, note
-from overweave.network.underlay.addresses import Advertise
+from overweave.fleet.interface.advertise import Advertise
 from overweave.remote.steps import RemoveVolume, Stage, StartContainer, make_plan
 
 get_large_fleet = cache(LargeFleet)

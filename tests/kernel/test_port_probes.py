@@ -9,7 +9,8 @@ import pytest
 from tests.kernel.spaces import ONE, THREE, TWO
 from tests.kernel.test_proof_agent import add_drop_rule, run_in_background
 
-from overweave.checks.probing.syn_probes import CLOSED, OPEN, Netns, SynProbe, SynRequest, send_probes
+from overweave.agent.probe.syn import CLOSED, OPEN
+from overweave.checks.probing.syn_probes import Netns, SynProbe, SynRequest, send_probes
 from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
 from overweave.traffic.trace.capture import capture_packets

@@ -7,7 +7,8 @@ import pytest
 from tests.kernel.namespaces import assert_arrives, assert_dropped, send_datagram, watch_port
 from tests.kernel.routed_fleet import VXLAN_PORT, Fleet
 
-from overweave.agent.model.routed_config import DIRECT, GUARD_TABLE, VNI, VXLAN
+from overweave.agent.model.routed_config import DIRECT, GUARD_TABLE, VXLAN
+from overweave.agent.model.segments import VNI
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.kernel

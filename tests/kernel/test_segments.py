@@ -16,8 +16,7 @@ from tests.kernel.namespaces import (
 from tests.kernel.resolvers import UPSTREAM, add_engine_resolver, await_answer, resolve_name
 from tests.kernel.routed_fleet import VXLAN_PORT, Fleet
 
-from overweave.agent.model.routed_config import VNI
-from overweave.agent.model.segments import Segment
+from overweave.agent.model.segments import VNI, Segment
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.kernel

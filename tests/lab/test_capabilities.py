@@ -18,9 +18,9 @@ from tests.lab.outcome import NOTHING_TO_DO
 from tests.lab.swarms import LAN, create_swarm_bed, run_idle_container
 
 from overweave.backends.cluster_store.backend import PROOF_KEY_PREFIX
-from overweave.checks.proof.proof_record import PROOF_RECORDS
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab.waiting import wait_for
+from overweave.network.base_backend import PROOF_RECORDS
 
 pytestmark = pytest.mark.lab
 

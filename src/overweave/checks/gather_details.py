@@ -9,6 +9,7 @@ from functools import partial
 from overweave.core.ip import is_ipv6
 from overweave.core.parallel import start_in_background
 from overweave.core.protocols import Activity
+from overweave.fleet.interface.advertise import Advertise
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.session import Session
 from overweave.network.engines.install_docker import gather_offers
@@ -19,7 +20,7 @@ from overweave.network.tunnel.connections import find_valid_peer_entries, has_st
 from overweave.network.tunnel.move import list_unrouted_hosts
 from overweave.network.tunnel.mtu import measure_tunnel_bottleneck
 from overweave.network.tunnel.survey import survey_tunnel_paths
-from overweave.network.underlay.addresses import Advertise, choose_advertise_addresses, get_vxlan_port
+from overweave.network.underlay.addresses import choose_advertise_addresses, get_vxlan_port
 from overweave.network.underlay.expected_routes import find_vpn_interfaces, list_expected_flows
 from overweave.network.underlay.path_mtu import ETHERNET_MTU, MIN_PATH_MTU, assume_router_bottleneck
 from overweave.network.units.monitor import get_wanted_monitor

@@ -14,13 +14,13 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import abbreviate_names
 
 from .gather_details import gather_machines
-from .preflight import firewall, forwarding, routes
+from .preflight import firewall, firewall_tunnel, forwarding, routes
 
 
 def find_traffic_stops(session: Session, facts: FleetFacts) -> list[Finding]:
     """Return an error for each setting, rule and route of a host that certainly stops containers' traffic."""
     facts = replace(facts, machines=gather_machines(session, facts))
-    checks = (firewall.check_firewall_rules, firewall.check_tunnel_firewall, routes.check_routes)
+    checks = (firewall.check_firewall_rules, firewall_tunnel.check_tunnel_firewall, routes.check_routes)
     between_hosts = (finding for check in checks for finding in check(facts) if get_caused_outages(finding))
     forwarded = (f for f in forwarding.check_forwarding_in_use(facts) if f.severity is Severity.ERROR)
     return fold_effects((*forwarded, *between_hosts), get_configured_relays(facts))

@@ -23,6 +23,8 @@ from .execution.options import CHECKING, GONE, RUNBOOK_RECORD, RunbookRecord, fi
 from .shell import catalogue
 
 if TYPE_CHECKING:
+    from overweave.projects.change.model import Instructions
+
     from .commands.backends import backends
     from .commands.bench import bench_overlay
     from .commands.check import check
@@ -62,7 +64,7 @@ if TYPE_CHECKING:
     from .commands.trace import trace
     from .commands.tunnel import leave_tunnel, rotate_tunnel_keys
     from .commands.up import up
-    from .execution.changes import INSTRUCTION_HELP, INSTRUCTIONS, Instructions
+    from .execution.changes import INSTRUCTION_HELP, INSTRUCTIONS
     from .execution.host_work import is_host_up, reboot_host, require_backup
     from .execution.maintenance import (
         await_health,
@@ -72,9 +74,9 @@ if TYPE_CHECKING:
         require_undrained,
         spell_out_remedies,
     )
+    from .execution.progress import Progress
     from .execution.projects import PROJECT_HELP, Selection
     from .execution.runner import find_backend
-    from .execution.session import Progress
     from .execution.way_back import require_way_back
 
 
@@ -96,7 +98,7 @@ _HELPERS = {
     ),
     "execution.projects": ("PROJECT_HELP", "Selection"),
     "execution.runner": ("find_backend",),
-    "execution.session": ("Progress",),
+    "execution.progress": ("Progress",),
     "execution.way_back": ("require_way_back",),
     "status": ("wait_for_engines",),
     "store_secrets": ("rotate_agent_keys",),
@@ -140,7 +142,7 @@ def follow(steps: Sequence[Step], begin: str = "", *, dry_run: bool = False, pro
     A step's error is re-raised with a note on where the runbook stopped and how to resume. A ``proviso``
     says what else the command then needs. Raises `UsageError` if ``begin`` names no step.
     """
-    from .execution.session import Progress
+    from .execution.progress import Progress
     from .report import terminal
 
     names = [step.name for step in steps]

@@ -11,13 +11,9 @@ from functools import cached_property
 from ipaddress import IPv4Network
 from pathlib import Path
 
-from overweave.agent.model.addresses import HOLD_LABEL as HOLD_LABEL
-from overweave.agent.model.addresses import HOLD_PREFIX
+from overweave.agent.model.addresses import HOLD_LABEL, HOLD_PREFIX
 from overweave.agent.model.policy import Rule
-from overweave.agent.model.records import ANCHOR_PREFIX as ANCHOR_PREFIX
-from overweave.agent.model.records import PROBE_LABEL as PROBE_LABEL
-from overweave.agent.model.records import ROUTED_LABEL as ROUTED_LABEL
-from overweave.agent.model.records import Accept, Target
+from overweave.agent.model.records import ANCHOR_PREFIX, PROBE_LABEL, Accept, Target
 from overweave.agent.model.routed_bgp import BgpConfig
 
 from .command import Secret

@@ -7,8 +7,7 @@ from collections.abc import Callable
 from overweave.checks.proof.matrix import Matrix
 from overweave.checks.proof.proof_record import forget_proofs
 from overweave.core.errors import raise_refusals
-from overweave.fleet.interface.removal import Dead as Dead
-from overweave.fleet.interface.removal import RemovalInterface
+from overweave.fleet.interface.removal import Dead, RemovalInterface
 from overweave.fleet.session import Session
 from overweave.network.planning import network_in_use
 from overweave.remote.facts.fleet import FleetFacts

@@ -7,12 +7,13 @@ from functools import cached_property
 
 from overweave.core.command import change_script, query_file
 from overweave.core.parallel import run_parallel
+from overweave.fleet.interface.advertise import Advertise
 from overweave.fleet.interface.backend import Backend
 from overweave.fleet.interface.checks import Checks
 from overweave.fleet.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 
-from .underlay.addresses import Advertise, choose_advertise_addresses
+from .underlay.addresses import choose_advertise_addresses
 
 PROOF_RECORDS = "/var/lib/overweave/proven"
 """Where hosts keep the fingerprints of proofs, unless their backend does: a file for each network."""

@@ -11,7 +11,7 @@ import pytest
 from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, FakeStore, write_saved_image
 from tests.contract.gossip import GossipStream, Memberlist
 
-from overweave.agent.gossip.memberlist import GossipMember
+from overweave.agent.gossip.memberlist import PORT, GossipMember
 from overweave.backends.cluster_store.steps.consul_servers import FORGET_SECONDS, ForgetAgent
 from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft, DisconnectEndpoint
 from overweave.backends.cluster_store.steps.store_keys import KeyWrite, PutKeys
@@ -32,7 +32,7 @@ from overweave.remote.apply.run import apply
 from overweave.remote.facts.store.address_mask import encode_mask, mark_assigned, parse_mask
 from overweave.remote.facts.system.before import PATH as RECORD_PATH
 from overweave.remote.facts.system.before import Before
-from overweave.remote.gossip.exchange import PORT, DepartedEndpoint, fetch_gossip_view
+from overweave.remote.gossip.exchange import DepartedEndpoint, fetch_gossip_view
 from overweave.remote.steps import (
     AwaitLeader,
     CreateNetwork,

@@ -14,7 +14,6 @@ from typing import NamedTuple
 from .records import load_json_text
 from .routed_bgp import BgpConfig, parse_bgp
 from .segments import FIELDS_IN_CONFIG, Segment, SegmentLedger, parse_ledger, parse_segment
-from .segments import VNI as VNI
 
 BRIDGE, DEVICE, TUNNEL_DEVICE = "ow-bridge", "ow-vxlan", "overweave0"
 VXLAN, DIRECT, TUNNEL, FLANNEL = "vxlan", "direct", "tunnel", "flannel"

@@ -20,11 +20,11 @@ from overweave.agent.model.routed_config import (
     ROUTE_PROTOCOL,
     TUNNEL,
     TUNNEL_DEVICE,
-    VNI,
     VXLAN,
     RoutedConfig,
     RoutedMember,
 )
+from overweave.agent.model.segments import VNI
 
 from .drift import BRIDGE_BATCH, IP_BATCH, Drift, read_command_output, read_json_objects
 from .filter_drift import FILTER_FINDERS, finish_filter_fix

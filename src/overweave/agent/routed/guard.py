@@ -20,10 +20,10 @@ from overweave.agent.model.routed_config import (
     GUARD_TABLE,
     MARK,
     POLICY_TABLE,
-    VNI,
     VXLAN,
     RoutedConfig,
 )
+from overweave.agent.model.segments import VNI
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping

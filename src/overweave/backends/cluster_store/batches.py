@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from overweave.core.model import Batch, Fleet
+from overweave.fleet.interface.advertise import Advertise
 from overweave.network.engines.restarts import list_user_containers
-from overweave.network.underlay.addresses import Advertise
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import AwaitLeader, PassGate, Stage, Step

@@ -12,9 +12,10 @@ from overweave.backends.cluster_store.facts.records import extract_ids
 from overweave.checks.gather import gather_facts, poll_until_complete
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, StoreError
 from overweave.core.parallel import start_in_background
+from overweave.fleet.interface.advertise import ENGINE_PORT
 from overweave.fleet.interface.lookup import no_store
 from overweave.fleet.session import Session
-from overweave.network.underlay.addresses import ENGINE_PORT, choose_advertise_addresses
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.store import records as store_records

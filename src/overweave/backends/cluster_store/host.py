@@ -9,10 +9,10 @@ from posixpath import basename
 from overweave.core.command import Secret
 from overweave.core.model import Fleet
 from overweave.core.render import render_template
+from overweave.fleet.interface.advertise import Advertise
 from overweave.network.engines.restarts import make_restart_step
 from overweave.network.planning.network import remove_anchors
 from overweave.network.planning.planner import record_first_state
-from overweave.network.underlay.addresses import Advertise
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
+from overweave.agent.gossip.memberlist import PORT as GOSSIP_PORT
 from overweave.checks.doctor.examine import gather_live
 from overweave.core.errors import EngineError, Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
@@ -12,7 +13,8 @@ from overweave.core.model import OWN_PREFIXES, Host
 from overweave.core.not_asked import NAME_ALL_HOSTS
 from overweave.core.protocols import Activity, EngineReader
 from overweave.core.waiting import holds_within
-from overweave.deploy.backend_removal import Dead, Removal
+from overweave.deploy.backend_removal import Removal
+from overweave.fleet.interface.removal import Dead
 from overweave.fleet.session import Session
 from overweave.network.planning import network_in_use
 from overweave.network.underlay.addresses import choose_advertise_addresses
@@ -21,7 +23,6 @@ from overweave.remote.facts.docker.networks import NO_SANDBOX_PREFIX
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.store.records import NODES_PREFIX
-from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
 from overweave.remote.gossip.exchange import fetch_gossip_view
 from overweave.remote.steps import Plan, RemoveNetwork, abbreviate_names, make_plan
 

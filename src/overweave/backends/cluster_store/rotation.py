@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from overweave.core.errors import Refused
-from overweave.network.underlay.addresses import ENGINE_PORT
+from overweave.fleet.interface.advertise import ENGINE_PORT
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, WriteSecret, make_plan
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.core.errors import StoreError
+from overweave.fleet.interface.advertise import ENGINE_PORT
 from overweave.fleet.session import Session
-from overweave.network.underlay.addresses import ENGINE_PORT
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import records as store_records
 

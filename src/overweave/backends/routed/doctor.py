@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from hashlib import sha256
 
-from overweave.agent.model.policy import DENY_ALL_RULES
+from overweave.agent.model.policy import DENY_ALL_RULES, GATE_FILE
 from overweave.agent.model.routed_config import FLANNEL, PEER_PORT, TUNNEL
 from overweave.checks.doctor.endpoints import report_duplicate_macs, report_pool_usage
 from overweave.checks.doctor.engines import DEPLOY_HINT
@@ -27,7 +27,7 @@ from overweave.remote.steps import abbreviate_names
 from . import policy, slices
 from .clones import has_named_twin
 from .deploy import plan_agent_update
-from .facts.routed import CONFIG, GATE, GATE_FILE, KEY, NAME, POLICY, PROGRAM, START, RoutedFacts
+from .facts.routed import CONFIG, GATE, KEY, NAME, POLICY, PROGRAM, START, RoutedFacts
 
 RECONNECT_SECONDS = 7.0
 """An agent calls a silent peer every five seconds."""

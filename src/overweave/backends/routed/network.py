@@ -7,6 +7,7 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 from typing import Any
 
+from overweave.agent.model.records import ROUTED_LABEL
 from overweave.agent.model.routed_config import BRIDGE, FLANNEL, TUNNEL, VXLAN, RoutedConfig
 from overweave.agent.model.segments import Segment
 from overweave.core.declared_networks import (
@@ -17,7 +18,7 @@ from overweave.core.declared_networks import (
 )
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.ip import parse_ipv4_subnets
-from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD, Fleet
+from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, VXLAN_OVERHEAD, Fleet
 from overweave.core.printable import quote_if_invisible
 from overweave.network.planning.network import (
     build_request,

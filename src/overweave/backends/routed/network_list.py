@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
 
 from overweave.agent.model.policy import PROJECT_LABEL
+from overweave.agent.model.records import ROUTED_LABEL
 from overweave.agent.model.routed_config import RoutedConfig
 from overweave.agent.model.segments import MAX_SEGMENTS, Segment, SegmentOrigin
 from overweave.core.declared_networks import (
@@ -21,7 +22,7 @@ from overweave.core.declared_networks import (
     WantedNetwork,
 )
 from overweave.core.findings import Finding, error
-from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD, Fleet
+from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, VXLAN_OVERHEAD, Fleet
 from overweave.network.planning.network_diff import DERIVED_BRIDGE_OPTIONS
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts

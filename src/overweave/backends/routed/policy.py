@@ -10,6 +10,7 @@ from functools import cache, partial
 
 from overweave.agent.model.policy import (
     DENY_ALL_RULES,
+    GATE_FILE,
     HOSTS,
     INGRESS,
     Allow,
@@ -30,7 +31,7 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import abbreviate_names
 
 from . import slices
-from .facts.routed import GATE_FILE, POLICY, RoutedFacts
+from .facts.routed import POLICY, RoutedFacts
 from .policy_access import SelectorIndex, list_new_access
 from .policy_mistakes import check_entries, check_selectors
 from .steps.policy import SetPolicy, render_gate_unit

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from overweave.agent.model.routed_config import PEER_PORT, TUNNEL, VXLAN, RoutedConfig, RoutedMember
-from overweave.checks.proof.proof_record import PROOF_RECORDS
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
@@ -13,6 +12,7 @@ from overweave.core.model import Host
 from overweave.core.not_asked import NAME_ALL_HOSTS
 from overweave.deploy.backend_removal import Removal
 from overweave.fleet.session import Session
+from overweave.network.base_backend import PROOF_RECORDS
 from overweave.network.engines.images import forget_deployment
 from overweave.network.planning import anchor, network_in_use, pins
 from overweave.network.planning.leaving import (

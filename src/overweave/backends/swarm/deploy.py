@@ -13,6 +13,7 @@ from overweave.core.engine_versions import parse_docker_version
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6, join_address_port
 from overweave.core.model import Fleet
+from overweave.fleet.interface.advertise import Advertise
 from overweave.network.engines.images import provide_images
 from overweave.network.planning import anchor
 from overweave.network.planning.network import (
@@ -29,7 +30,6 @@ from overweave.network.planning.planner import (
     run_anchors,
     start_engines,
 )
-from overweave.network.underlay.addresses import Advertise
 from overweave.network.underlay.free_subnets import choose_free_swarm_pool
 from overweave.network.units import address_unit, boot_unit
 from overweave.remote.facts.docker.engine import NetworkFact

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from overweave.core.model import MANAGER_PORT
-from overweave.network.underlay.addresses import Advertise, choose_addresses, choose_advertise_addresses
+from overweave.fleet.interface.advertise import Advertise
+from overweave.network.underlay.addresses import choose_addresses, choose_advertise_addresses
 from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.fleet import FleetFacts
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from functools import cached_property
 
-from overweave.checks.proof.proof_record import PROOF_RECORDS
+from overweave.agent.model.records import SWARM_TASK_LABEL
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ANCHOR_LABEL
+from overweave.network.base_backend import PROOF_RECORDS
 from overweave.network.engines.images import forget_deployment
 from overweave.network.planning import fence
 from overweave.network.planning.leaving import (
@@ -21,7 +22,6 @@ from overweave.network.planning.network import remove_gateway_bridge
 from overweave.network.planning.phases import make_plan_of
 from overweave.network.units import address_unit, boot_unit
 from overweave.remote.facts.docker.attachments import Attachment
-from overweave.remote.facts.docker.engine import SWARM_TASK_LABEL
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts

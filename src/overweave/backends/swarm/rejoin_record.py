@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from dataclasses import asdict, field
 from typing import Any
 
+from overweave.agent.model.addresses import HOLD_LABEL
 from overweave.core.command import query_file
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.core.model import HOLD_LABEL
 from overweave.core.protocols import Reader
 from overweave.remote.facts.base.parsing import require_text, translate_parse_errors
 from overweave.remote.facts.docker.engine import MANAGED_LABELS, Container, Engine

@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Callable
 from dataclasses import replace
 
+from overweave.agent.gossip.memberlist import PORT as GOSSIP_PORT
 from overweave.checks.gather import gather_facts
 from overweave.checks.proof.matrix import Matrix
 from overweave.core.errors import EngineError, Refused, raise_refusals
@@ -13,7 +14,8 @@ from overweave.core.model import Fleet, Host
 from overweave.core.protocols import Activity
 from overweave.core.waiting import holds_within
 from overweave.deploy import changes
-from overweave.deploy.backend_removal import Dead, Removal
+from overweave.deploy.backend_removal import Removal
+from overweave.fleet.interface.removal import Dead
 from overweave.fleet.session import Session
 from overweave.network.planning import network_in_use
 from overweave.network.planning.fence import plan_fence
@@ -22,7 +24,6 @@ from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm import nodes as swarm
-from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
 from overweave.remote.steps import Plan, RemoveNode
 
 from . import leave, lost_quorum, replace_address, teardown, user_contents

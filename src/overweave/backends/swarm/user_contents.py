@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from overweave.agent.model.records import SWARM_TASK_LABEL
 from overweave.core.errors import Refused
 from overweave.core.findings import findings_to_refusals
 from overweave.core.grouping import group_by_key
 from overweave.core.model import OWN_LABELS
 from overweave.core.not_asked import NAME_ALL_HOSTS
-from overweave.remote.facts.docker.engine import SWARM_TASK_LABEL
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.contents import SwarmContents

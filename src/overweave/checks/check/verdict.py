@@ -10,6 +10,7 @@ from functools import cached_property
 
 from overweave.agent.model.records import (
     ACCEPTED,
+    ANCHOR_PREFIX,
     CONNTRACK_FULL,
     FAILED,
     FORBIDDEN,
@@ -33,7 +34,7 @@ from overweave.checks.proof.rules import GUESSING_RULES, UNKNOWN_CAUSE
 from overweave.core.findings import Finding, Outage, Severity, error, note
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
-from overweave.core.model import ANCHOR_PREFIX, ROUTED_SERVICE
+from overweave.core.model import ROUTED_SERVICE
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count, format_sources
 from overweave.fleet.layers import find_outage_cause

@@ -9,9 +9,9 @@ from typing import Any
 
 from overweave.core.findings import Severity
 from overweave.core.grouping import group_by_key
+from overweave.fleet.interface.advertise import ENGINE_PORT
 from overweave.fleet.interface.lookup import backend_of
 from overweave.network.planning.gateway_bridge import prepend_bridge_creation
-from overweave.network.underlay.addresses import ENGINE_PORT
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.system.before import REJOIN_FILE
 from overweave.remote.steps import PassGate, Plan, RemoveFile, RestartEngine, Stage, Step, make_plan

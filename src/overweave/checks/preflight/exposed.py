@@ -6,10 +6,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address
 
 from overweave.core.findings import Finding, warning
+from overweave.fleet.interface.advertise import Advertise
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.interface.ports import RequiredPort
 from overweave.network.required_ports import list_required_ports_by_host, list_vxlan_udp_ports
-from overweave.network.underlay.addresses import Advertise, choose_advertise_addresses
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.base.parsing import normalize_ipv4
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts

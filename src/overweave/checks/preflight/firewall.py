@@ -12,6 +12,7 @@ from overweave.core.findings import Finding, Outage, Severity, error, note, warn
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
+from overweave.fleet.interface.advertise import Advertise
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.layers import DROP_RULE_CHECKS
 from overweave.network.engines.restarts import RESTART_BY_HAND
@@ -22,7 +23,7 @@ from overweave.network.required_ports import (
     list_required_ports_by_host,
     list_vxlan_udp_ports,
 )
-from overweave.network.underlay.addresses import Advertise, choose_advertise_addresses
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.network.units.monitor import resolve_peer_addresses, soften_if_optional
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
@@ -40,7 +41,6 @@ from overweave.remote.firewall.rules import Address, Packet, RuleAction, Table, 
 
 from .engine import is_iptables_disabled
 from .firewall_relay import PeerSampler, check_relay_firewalls
-from .firewall_tunnel import check_tunnel_firewall as check_tunnel_firewall
 
 ENGINE_CHAINS_CHECK = "firewall.engine-chains"
 MAX_FINDINGS_PER_HOST = 10

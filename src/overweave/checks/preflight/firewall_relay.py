@@ -8,9 +8,10 @@ from ipaddress import IPv4Address, ip_address
 from itertools import permutations
 
 from overweave.core.findings import Finding, error
+from overweave.fleet.interface.advertise import Advertise
 from overweave.network.required_ports import get_vxlan_udp_port, list_required_ports
 from overweave.network.tunnel.connections import predict_tunnel_connections
-from overweave.network.underlay.addresses import Advertise, choose_advertise_addresses
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.tunnel import INTERFACE
 from overweave.remote.facts.net.firewall import Firewall

@@ -14,8 +14,9 @@ from itertools import combinations, product
 from overweave.core.findings import Finding, error, warning
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
+from overweave.fleet.interface.advertise import Advertise
 from overweave.network.tunnel.connections import Pair, plan_tunnel_topology, predict_tunnel_connections
-from overweave.network.underlay.addresses import Advertise, choose_underlay_addresses
+from overweave.network.underlay.addresses import choose_underlay_addresses
 from overweave.remote.facts.base.parsing import normalize_ipv4, parse_uint
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.firewall.evaluate import (

@@ -11,8 +11,7 @@ import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from overweave.agent.probe.syn import CLOSED as CLOSED
-from overweave.agent.probe.syn import OPEN as OPEN
+from overweave.agent.probe.syn import CLOSED, OPEN
 from overweave.core.frozen import frozen
 from overweave.core.parallel import run_parallel
 from overweave.fleet.session import Session

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
+from overweave.agent.probe.syn import CLOSED
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
 
 from .service_tasks import PlacedService
-from .syn_probes import CLOSED, SynProbe
+from .syn_probes import SynProbe
 from .verdict import Verdict
 
 MAX_LISTED_NAMES = 5

@@ -9,8 +9,9 @@ from ipaddress import IPv4Address
 from secrets import token_hex
 from typing import Any
 
+from overweave.agent.model.records import PROBE_LABEL
 from overweave.core.errors import EngineError, OverweaveError
-from overweave.core.model import OWN_LOG_CONFIG, PROBE_LABEL
+from overweave.core.model import OWN_LOG_CONFIG
 from overweave.core.names import make_container_name
 from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.protocols import EngineReader, Writer

@@ -11,7 +11,6 @@ from overweave.core.errors import StoreError
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.networks import FleetNetwork, list_networks
 from overweave.fleet.session import Session
-from overweave.network.base_backend import PROOF_RECORDS as PROOF_RECORDS
 from overweave.network.planning.anchor import find_running_anchors
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts

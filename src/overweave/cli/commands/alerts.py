@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import sys
 
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
+from overweave.cli.execution.sections import Section
 from overweave.core.render import read_bundled_script
 
 

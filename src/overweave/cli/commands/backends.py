@@ -7,9 +7,10 @@ from overweave.backends.choice import FleetBackendSupport
 from overweave.checks.gather import gather_facts
 from overweave.checks.preflight import advisories
 from overweave.checks.preflight.engine import SWARM_BLOCKING_SETTINGS
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import READING, Options
 from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import data, text
 from overweave.core.errors import Refused
 

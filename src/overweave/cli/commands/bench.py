@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from overweave.cli.execution import output_files
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import CHANGING_NETWORK, Options, exit_unless
 from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import bench_data, bench_text, data
 from overweave.core.errors import UsageError
 from overweave.operations.tuning import Tune, Untune

@@ -15,9 +15,10 @@ from overweave.checks.check.run import run_check
 from overweave.checks.check.verdict import CheckVerdict
 from overweave.checks.proof.matrix import Matrix
 from overweave.cli.execution import messages, output_files
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import CHECKING_NETWORK, PROOF_REPORT_HELP, Options, exit_unless
 from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import not_asked
 from overweave.cli.report.check import check_text
 from overweave.cli.report.site_addresses import render_addresses

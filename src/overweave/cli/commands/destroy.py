@@ -11,11 +11,13 @@ from functools import partial
 from rich.console import Group, RenderableType
 
 from overweave.backends.swarm.user_contents import describe_staying
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
 from overweave.cli.execution.options import HOSTS, Options
+from overweave.cli.execution.progress import Progress
 from overweave.cli.execution.runner import TaskRun, find_fleet_host, start_run
-from overweave.cli.execution.session import Progress, load_task_fleet, refuse_if_alive
+from overweave.cli.execution.sections import Section
+from overweave.cli.execution.session import load_task_fleet, refuse_if_alive
 from overweave.cli.report import data
 from overweave.cli.report.serialise import build_json_report
 from overweave.core.errors import OverweaveError, Unreachable, UsageError

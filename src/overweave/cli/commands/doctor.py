@@ -19,12 +19,13 @@ from overweave.checks.doctor.fault import Checkup
 from overweave.checks.doctor.plan import list_unfixable_errors
 from overweave.checks.doctor.repair import RepairOutcome
 from overweave.checks.doctor.silent import add_silent_host_faults
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import CHANGING_NETWORK, CHECKING_NETWORK, Options, exit_unless
 from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.execution.session import prompt_yes_no, show_report
-from overweave.cli.report import data, findings_text, not_asked, text
+from overweave.cli.report import data, findings_text, not_asked, terminal
 from overweave.cli.report.placements import projects_to_json, render_projects
 from overweave.core.errors import UsageError
 from overweave.core.not_asked import UnreachableHosts
@@ -93,7 +94,7 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
 
     Example: overweave repair -H host1,host2 --dry-run
     """
-    console = text.console(stderr=options.json == "-")
+    console = terminal.console(stderr=options.json == "-")
 
     def show_checkup(checkup: Checkup) -> None:
         console.print(findings_text.render_checkup(checkup))

@@ -13,11 +13,12 @@ from overweave.cli.execution.changes import (
     report_plan,
     survey_releases,
 )
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.inventory_file import find_inventory_file
 from overweave.cli.execution.options import Options, exit_unless
 from overweave.cli.execution.projects import Selection
 from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.sections import Section
 from overweave.core.grouping import group_by_key
 from overweave.inventory.decode import decode_text
 from overweave.inventory.yaml_text import find_key_line

@@ -5,9 +5,10 @@ from __future__ import annotations
 import sys
 
 from overweave.cli.execution import output_files
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import READING, Options, exit_unless
 from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import not_asked
 from overweave.cli.report.networks import flows as report
 from overweave.core.errors import UsageError

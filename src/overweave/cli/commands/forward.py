@@ -10,9 +10,10 @@ from invoke.exceptions import Exit
 from rich.text import Text
 
 from overweave.cli.execution import output_files
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import READING, Options
 from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import terminal
 from overweave.cli.report.networks import forward_data
 from overweave.traffic.forward.serve import Forwarder, PortForward, listen_on_loopback

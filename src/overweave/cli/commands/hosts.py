@@ -10,12 +10,14 @@ from rich.text import Text
 
 from overweave.backends.swarm.managers import list_promoted_hosts
 from overweave.cli.execution import fleet, printed_commands
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.inventory_file import find_inventory_file
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import CHANGING_NETWORK, GONE, Options
+from overweave.cli.execution.progress import Progress
 from overweave.cli.execution.runner import TaskRun, find_fleet_host, start_run
-from overweave.cli.execution.session import Progress, refuse_if_alive
+from overweave.cli.execution.sections import Section
+from overweave.cli.execution.session import refuse_if_alive
 from overweave.cli.report import data, text
 from overweave.core.errors import UsageError
 from overweave.core.model import Fleet, Host

@@ -11,7 +11,8 @@ from pathlib import Path
 from rich.console import Group
 
 from overweave.cli.execution import fleet, output_files
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
+from overweave.cli.execution.sections import Section
 from overweave.cli.execution.session import add_given_key, open_session, show_report
 from overweave.cli.report import given_inventory, terminal
 from overweave.core.errors import UsageError

@@ -5,10 +5,11 @@ from __future__ import annotations
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import CHANGING_NETWORK, Options, make_runbook_options
 from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import migration, text
 from overweave.core.errors import UsageError
 from overweave.core.model import CONSUL, SWARM

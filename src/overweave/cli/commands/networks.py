@@ -12,9 +12,10 @@ from rich.console import Group
 
 from overweave.checks.gather import gather_facts
 from overweave.cli.execution import output_files
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import CHANGING, READING, Options, exit_unless
 from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import text
 from overweave.cli.report.networks.compose import projects_to_json
 from overweave.core.compose import ComposeProject

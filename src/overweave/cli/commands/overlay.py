@@ -16,7 +16,7 @@ from rich.console import Group, RenderableType
 from overweave.checks.proof.choice import DEFAULT_CHECK_TIMEOUT, select_checks
 from overweave.checks.proof.matrix import Matrix
 from overweave.cli.execution import fleet, output_files
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import (
     CHECKING_NETWORK,
     PROOF_REPORT_HELP,
@@ -24,8 +24,10 @@ from overweave.cli.execution.options import (
     exit_unless,
     make_runbook_options,
 )
+from overweave.cli.execution.progress import Progress
 from overweave.cli.execution.runner import TaskRun, start_run
-from overweave.cli.execution.session import Progress, show_report
+from overweave.cli.execution.sections import Section
+from overweave.cli.execution.session import show_report
 from overweave.cli.report import not_asked, terminal
 from overweave.cli.report.networks.compose import projects_to_json, summarize_proofs
 from overweave.cli.report.serialise import build_json_report, to_json_value

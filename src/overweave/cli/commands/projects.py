@@ -11,14 +11,13 @@ from queue import SimpleQueue
 
 from invoke.exceptions import Exit
 
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import CHANGING, CHANGING_NETWORK, HOSTS, READING, Options
-from overweave.cli.execution.projects import PROJECT_HELP
+from overweave.cli.execution.projects import PROJECT_HELP, Selection
 from overweave.cli.execution.runner import start_run
 from overweave.cli.execution.running_projects import (
     COMMAND_HELP,
     SERVICE_HELP,
-    Selection,
     choose_container,
     end_with_reader,
     find_projects,
@@ -26,6 +25,7 @@ from overweave.cli.execution.running_projects import (
     read_variable_options,
     warn_of_silent_hosts,
 )
+from overweave.cli.execution.sections import Section
 from overweave.cli.report.projects import format_log_lines, list_rows, render_rows
 from overweave.cli.report.serialise import build_json_report
 from overweave.core.errors import OverweaveError, UsageError

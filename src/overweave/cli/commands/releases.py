@@ -13,11 +13,12 @@ from overweave.cli.execution.changes import (
     report_plan,
     survey_releases,
 )
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import READING, Options, exit_unless
 from overweave.cli.execution.projects import PROJECT_HELP, Selection
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.running_projects import SERVICE_HELP, find_projects
+from overweave.cli.execution.sections import Section
 from overweave.cli.report.projects import list_rows
 from overweave.cli.report.releases import releases_to_json, render_releases
 from overweave.cli.report.serialise import build_json_report

@@ -12,17 +12,16 @@ from invoke.exceptions import Exit
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import HOSTS, ROTATING, Options
 from overweave.cli.execution.progress import Progress
-from overweave.cli.execution.projects import PROJECT_HELP, UPDATE_HELP
+from overweave.cli.execution.projects import PROJECT_HELP, UPDATE_HELP, Selection
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.running_projects import (
     COMMAND_HELP,
     SERVICE_HELP,
     NotOnHosts,
-    Selection,
     choose_container,
     end_with_reader,
     find_checkouts,
@@ -33,6 +32,7 @@ from overweave.cli.execution.running_projects import (
     name_host,
     read_variable_options,
 )
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import data as report_data
 from overweave.cli.report.serialise import build_json_report
 from overweave.core.errors import FleetError, UsageError

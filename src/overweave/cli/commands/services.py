@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from overweave.backends.swarm.services import existing, large_response
 from overweave.backends.swarm.services.run import prove_temporary_services
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import CHECKING_NETWORK, Options, exit_unless
 from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report.proof import services_data, services_text
 from overweave.core.errors import UsageError
 from overweave.core.wording import split_comma_list

@@ -12,11 +12,12 @@ from overweave.backends.cluster_store.gather import gather_for_consul
 from overweave.checks.gather import await_engines, gather_facts
 from overweave.checks.status import summarize
 from overweave.checks.traffic_stops import describe_stops, find_traffic_stops
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import HOSTS, READING, READING_NETWORK, Options, exit_unless
 from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.execution.session import open_session, show_report
-from overweave.cli.report import data, findings_text, not_asked, status_verdict, text
+from overweave.cli.report import data, findings_text, not_asked, status_verdict, terminal, text
 from overweave.cli.report.placements import projects_to_json, render_projects
 from overweave.core.errors import Refused
 from overweave.core.findings import Severity
@@ -152,6 +153,6 @@ def consul_ui(c: FleetContext, options: Options = HOSTS, port: int = 0) -> None:
         with host.forward(port, store.port) as local:
             run.print(f"http://127.0.0.1:{local}/ui/")
             log_in = "log in with the token that `overweave store-token FILE` writes"
-            text.console(stderr=True).print(f"{log_in}; Ctrl-C ends it", style="dim")
+            terminal.console(stderr=True).print(f"{log_in}; Ctrl-C ends it", style="dim")
             with suppress(KeyboardInterrupt):
                 session.wait_for_ever()

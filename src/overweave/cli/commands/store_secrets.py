@@ -12,10 +12,11 @@ from rich.console import Group, RenderableType
 from overweave.backends.cluster_store.gather import gather_for_consul
 from overweave.backends.cluster_store.host_facts import StoreHost
 from overweave.cli.execution import fleet
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
 from overweave.cli.execution.options import CHANGING, HOSTS, ROTATING, Options, make_runbook_options
 from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import data
 from overweave.core.command import Secret
 from overweave.core.errors import Refused, UsageError

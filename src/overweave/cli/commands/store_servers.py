@@ -14,10 +14,11 @@ from overweave.backends.cluster_store.servers.run import (
     RemoveServer,
     ReplaceServer,
 )
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
 from overweave.cli.execution.options import CHANGING, Options, make_runbook_options
 from overweave.cli.execution.runner import TaskRun, find_fleet_host, start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import store_data, store_text
 from overweave.core.errors import UsageError
 from overweave.operations.model import Proposal

@@ -8,10 +8,11 @@ from rich.console import RenderableType
 
 from overweave.backends.swarm import managers
 from overweave.backends.swarm.gather import gather_for_swarm
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
 from overweave.cli.execution.options import CHANGING_NETWORK, HOSTS, ROTATING, Options, make_runbook_options
 from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import data
 from overweave.operations.model import Proposal
 from overweave.operations.secrets import RotateJoinTokens, RotateUnlockKey

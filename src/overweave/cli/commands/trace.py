@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from overweave.cli.execution import output_files
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import READING, Options, exit_unless
 from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report.trace import trace_data, trace_svg, trace_text
 from overweave.fleet.session import Session
 from overweave.traffic.trace import run

@@ -7,10 +7,11 @@ from functools import partial
 from rich.console import Group, RenderableType
 
 from overweave.cli.execution import fleet
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import CHANGING_NETWORK, ROTATING, Options
 from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.report import data
 from overweave.cli.report.serialise import JsonObject
 from overweave.operations.leave_tunnel import TunnelExit, describe_new_addresses, list_hosts_to_readdress

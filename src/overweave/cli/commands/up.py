@@ -13,10 +13,11 @@ from overweave.cli.execution.changes import (
     report_outcome,
     report_plan,
 )
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.inventory_file import DEFAULT_INVENTORY
 from overweave.cli.execution.options import Options, exit_unless
 from overweave.cli.execution.output_files import STDOUT
+from overweave.cli.execution.progress import Progress
 from overweave.cli.execution.projects import (
     PROJECT_HELP,
     Selection,
@@ -25,7 +26,8 @@ from overweave.cli.execution.projects import (
 )
 from overweave.cli.execution.runner import start_run
 from overweave.cli.execution.saved_inventory import has_inventory, offer_inventory
-from overweave.cli.execution.session import Progress, load_task_fleet
+from overweave.cli.execution.sections import Section
+from overweave.cli.execution.session import load_task_fleet
 from overweave.cli.report import terminal
 from overweave.core.protocols import Activity
 from overweave.inventory.compose.text import ComposeError

@@ -20,10 +20,11 @@ from rich.text import Text
 from overweave.checks.watch.board import Event
 from overweave.checks.watch.follow import FleetWatcher
 from overweave.cli.execution import output_files
-from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.keyboard import capture_keys
 from overweave.cli.execution.options import READING, Options, exit_unless
 from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.sections import Section
 from overweave.cli.execution.session import show_report
 from overweave.cli.report import terminal
 from overweave.cli.report.watch import watch_data, watch_text

@@ -18,8 +18,7 @@ from overweave.core.errors import UsageError
 from overweave.inventory.compose.read import read_project_name
 from overweave.operations.questions import Consent, SeenSteps
 from overweave.projects.change.kinds import Survey
-from overweave.projects.change.model import Change
-from overweave.projects.change.model import Instructions as Instructions
+from overweave.projects.change.model import Change, Instructions
 from overweave.projects.releases.advice import advise_on_catching_up
 from overweave.projects.releases.history import find_history
 from overweave.projects.survey.facts import States, survey_drains, survey_project

@@ -29,7 +29,7 @@ from .empty_options import refuse_empty_options
 from .inventory_file import STDIN, VAGRANT_PREFIX
 from .options import HELP, PROOF_REPORT_HELP, VERBOSITY, Options, Verbosity, find_runbook_target
 from .printed_commands import LOGIN_FLAGS, keep_options
-from .sections import Section as Section
+from .sections import Section
 from .signals import install_interrupt_handlers
 
 

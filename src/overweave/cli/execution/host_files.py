@@ -19,8 +19,8 @@ from overweave.projects.adoption.host_files import BESIDE_SUFFIX, Fetched, fetch
 
 from .executor import FleetContext
 from .options import Options
+from .progress import Progress
 from .runner import start_run
-from .session import Progress
 
 MAX_LINE_LENGTH = 500
 

@@ -22,9 +22,11 @@ from overweave.remote.steps.maintenance import REBOOT_MARK
 from .executor import FleetContext
 from .operations import perform_operation
 from .options import HOSTS, make_runbook_options
+from .progress import Progress
+from .projects import Selection
 from .runner import find_fleet_host, start_run
-from .running_projects import Selection, choose_container, list_service_rows
-from .session import Progress, confirm
+from .running_projects import choose_container, list_service_rows
+from .session import confirm
 
 REJOIN_SECONDS = 180.0
 

@@ -24,8 +24,8 @@ from overweave.projects.survey.facts import survey_drains, survey_started_projec
 from .executor import FleetContext
 from .operations import perform_operation
 from .options import CHECKING_NETWORK, HOSTS, make_runbook_options
+from .progress import Progress
 from .runner import find_fleet_host, start_run
-from .session import Progress
 
 ALL_HOSTS = "all"
 HEALTH_SECONDS = 180

@@ -20,8 +20,9 @@ from overweave.projects.data.listing import DataRow, list_data
 from .executor import FleetContext
 from .operations import perform_operation
 from .options import Options
+from .projects import Selection
 from .runner import TaskRun, start_run
-from .running_projects import Selection, find_projects
+from .running_projects import find_projects
 
 
 def show_data(run: TaskRun, selection: Selection, services: Sequence[str]) -> None:

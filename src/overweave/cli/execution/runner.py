@@ -27,7 +27,8 @@ from overweave.inventory.hosts_option import parse_host
 from . import fleet, output_files
 from .executor import FleetContext
 from .options import Options, exit_unless
-from .session import Progress, open_session
+from .progress import Progress
+from .session import open_session
 
 if TYPE_CHECKING:
     from overweave.remote.steps import Plan

@@ -12,8 +12,7 @@ from collections.abc import Collection, Iterator, Sequence
 from invoke.exceptions import Exit
 
 from overweave.cli.execution.fleet import find_host
-from overweave.cli.execution.projects import Selection as Selection
-from overweave.cli.execution.projects import choose_sources, describe_separate_projects
+from overweave.cli.execution.projects import Selection, choose_sources, describe_separate_projects
 from overweave.cli.execution.runner import TaskRun
 from overweave.cli.report.projects import Row, list_rows
 from overweave.core.compose import ComposeSource

@@ -39,7 +39,7 @@ from . import messages, output_files, printed_commands
 from .executor import FleetContext
 from .fleet import load_fleet
 from .inventory_file import VAGRANT_PREFIX
-from .progress import Progress as Progress
+from .progress import Progress
 from .run_log import open_run_log
 
 if TYPE_CHECKING:

@@ -22,8 +22,9 @@ from overweave.operations.model import Proposal
 from overweave.projects.daily.leaving import Leaving
 
 from .operations import perform_operation
+from .projects import Selection
 from .runner import TaskRun
-from .running_projects import Selection, find_projects
+from .running_projects import find_projects
 
 
 def take_down(run: TaskRun, selection: Selection, removal: Removal) -> None:

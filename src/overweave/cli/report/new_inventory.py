@@ -25,8 +25,9 @@ from overweave.core.model import (
     Swarm,
 )
 from overweave.core.printable import to_safe_line
+from overweave.fleet.interface.advertise import Advertise
 from overweave.inventory.yaml_text import drop_comments
-from overweave.network.underlay.addresses import Advertise, choose_underlay_addresses
+from overweave.network.underlay.addresses import choose_underlay_addresses
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 

@@ -14,9 +14,7 @@ from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
 from overweave.remote.audit import BEGIN, BROKEN_OFF, OK, STEP, format_timestamp
 
-from .terminal import apply_hanging_indent, create_plain_table
-from .terminal import console as console
-from .terminal import width as width
+from .terminal import apply_hanging_indent, create_plain_table, width
 from .truncation import (
     elide_middle,
     format_host_names,

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+from overweave.agent.model.records import ANCHOR_PREFIX
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL, WantedNetwork
 from overweave.core.errors import Refused
-from overweave.core.model import ANCHOR_LABEL, ANCHOR_PREFIX
+from overweave.core.model import ANCHOR_LABEL
 from overweave.core.not_asked import NAME_ALL_HOSTS
 from overweave.fleet.interface.lookup import backend_of
 from overweave.network.engines.images import provide_images

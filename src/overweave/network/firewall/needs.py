@@ -9,6 +9,7 @@ from ipaddress import ip_address
 
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED
+from overweave.fleet.interface.advertise import Advertise
 from overweave.fleet.interface.lookup import backend_of, describe_control_plane
 from overweave.network.required_ports import (
     get_monitor_peer_port,
@@ -16,11 +17,7 @@ from overweave.network.required_ports import (
     list_vxlan_udp_ports,
 )
 from overweave.network.tunnel.connections import list_unnamed_peers, predict_tunnel_connections
-from overweave.network.underlay.addresses import (
-    Advertise,
-    choose_advertise_addresses,
-    choose_underlay_addresses,
-)
+from overweave.network.underlay.addresses import choose_advertise_addresses, choose_underlay_addresses
 from overweave.network.underlay.public_paths import find_public_sides
 from overweave.network.underlay.tunnel_interface import get_tunnel_ips
 from overweave.remote.facts.base.parsing import normalize_ip, normalize_ipv4

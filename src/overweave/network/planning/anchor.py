@@ -16,10 +16,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
+from overweave.agent.model.records import ANCHOR_PREFIX
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.model import (
     ANCHOR_LABEL,
-    ANCHOR_PREFIX,
     OWN_IMAGE,
     OWN_LOG_CONFIG,
     SPEC_LABEL,

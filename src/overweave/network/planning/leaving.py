@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from overweave.agent.model.addresses import HOLD_LABEL
+from overweave.agent.model.records import PROBE_LABEL
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, Refused
-from overweave.core.model import ANCHOR_LABEL, HOLD_LABEL, OWN_LABELS, PROBE_LABEL
+from overweave.core.model import ANCHOR_LABEL, OWN_LABELS
 from overweave.fleet.session import Session
 from overweave.network.engines import dead_engine
 from overweave.remote.facts.docker.attachments import Attachment

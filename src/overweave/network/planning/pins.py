@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from overweave.core.model import HOLD_LABEL
+from overweave.agent.model.addresses import HOLD_LABEL
 from overweave.remote.facts.docker.attachments import PROJECT
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.fleet import FleetFacts

@@ -8,8 +8,9 @@ from functools import cached_property
 
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
+from overweave.fleet.interface.advertise import Advertise
 from overweave.network.engines.images import forget_deployment
-from overweave.network.underlay.addresses import Advertise, choose_advertise_addresses
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.docker.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

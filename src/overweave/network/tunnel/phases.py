@@ -11,10 +11,11 @@ from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.render import read_bundled_script, render_template
 from overweave.core.shell_starts import are_as_wanted
+from overweave.fleet.interface.advertise import Advertise
 from overweave.fleet.interface.lookup import serves_other_network
 from overweave.network.planning.phases import make_plan_of
 from overweave.network.required_ports import get_vxlan_udp_port, list_required_ports
-from overweave.network.underlay.addresses import Advertise, choose_advertise_addresses
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.network.underlay.tunnel_interface import (
     assign_tunnel_addresses,
     get_tunnels_by_host,

@@ -11,8 +11,7 @@ from types import MappingProxyType
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.ip import is_ipv6, is_private_address
 from overweave.core.model import Host, Tunnel
-from overweave.fleet.interface.advertise import ENGINE_PORT as ENGINE_PORT
-from overweave.fleet.interface.advertise import Advertise as Advertise
+from overweave.fleet.interface.advertise import Advertise
 from overweave.fleet.interface.lookup import backend_of
 from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.fleet import FleetFacts

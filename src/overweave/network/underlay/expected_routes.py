@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv4Interface
 from itertools import chain
 
+from overweave.fleet.interface.advertise import Advertise
 from overweave.fleet.interface.lookup import backend_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -13,7 +14,7 @@ from overweave.remote.facts.installed.tunnel import INTERFACE
 from overweave.remote.facts.needed_subnets import list_docker_subnets
 from overweave.remote.facts.net.routing import ExpectedRoute, Traffic
 
-from .addresses import Advertise, choose_advertise_addresses, choose_underlay_addresses, get_vxlan_port
+from .addresses import choose_advertise_addresses, choose_underlay_addresses, get_vxlan_port
 
 GOSSIP_PORT_SPEC = "tcp/7946"
 

@@ -18,9 +18,10 @@ from overweave.core.findings import Finding, Severity
 from overweave.core.ip import is_ipv6
 from overweave.core.model import OWN_ADDRESS, Fleet, Monitor
 from overweave.core.render import render_template
+from overweave.fleet.interface.advertise import Advertise
 from overweave.fleet.interface.lookup import describe_control_plane
 from overweave.network.engines.python import will_install_python
-from overweave.network.underlay.addresses import Advertise, choose_underlay_addresses
+from overweave.network.underlay.addresses import choose_underlay_addresses
 from overweave.network.underlay.tunnel_interface import get_tunnel_ips
 from overweave.remote.agent import FIND_PYTHON, NO_PYTHON, bundle_program
 from overweave.remote.facts.fleet import FleetFacts

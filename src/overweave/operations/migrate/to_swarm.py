@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 
+from overweave.agent.model.addresses import HOLD_LABEL
 from overweave.backends.cluster_store import drop_in
 from overweave.backends.cluster_store.teardown import remove_store
 from overweave.core.command import Secret
 from overweave.core.frozen import frozen
-from overweave.core.model import HOLD_LABEL, MANAGER_PORT, SPEC_LABEL, compute_spec_digest
+from overweave.core.model import MANAGER_PORT, SPEC_LABEL, compute_spec_digest
 from overweave.core.names import make_container_name
 from overweave.network.engines.images import plan_image_removal
 from overweave.network.planning import anchor

@@ -8,9 +8,10 @@ from functools import cached_property
 
 from overweave.core.frozen import frozen
 from overweave.core.model import SWARM, Fleet
+from overweave.fleet.interface.advertise import Advertise
 from overweave.fleet.interface.lookup import with_backend
 from overweave.network.engines.restarts import list_user_containers
-from overweave.network.underlay.addresses import Advertise, choose_advertise_addresses
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

@@ -6,9 +6,10 @@ import contextlib
 from collections.abc import Mapping
 from functools import partial
 
+from overweave.agent.gossip.memberlist import PORT
 from overweave.core.errors import DeadlineExceeded
 from overweave.core.parallel import run_parallel
-from overweave.remote.gossip.exchange import PORT, exchange_members, fetch_gossip_view
+from overweave.remote.gossip.exchange import exchange_members, fetch_gossip_view
 from overweave.remote.gossip.islands import find_gossip_partitions, find_unseen_peers, plan_member_pushes
 from overweave.remote.steps.gossip import GOSSIP_SECONDS
 

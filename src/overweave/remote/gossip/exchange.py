@@ -7,8 +7,7 @@ from contextlib import closing, contextmanager
 from dataclasses import replace
 from ipaddress import IPv4Address
 
-from overweave.agent.gossip.memberlist import PORT as PORT
-from overweave.agent.gossip.memberlist import PUSH_PULL_SECONDS, GossipMember, push_pull
+from overweave.agent.gossip.memberlist import PORT, PUSH_PULL_SECONDS, GossipMember, push_pull
 from overweave.agent.gossip.serf import SerfEndpoint, encode_serf_event, parse_event_clock
 from overweave.core.errors import ConnectionProblem, GossipError, NoWayToPorts
 from overweave.core.protocols import Reader, Stream

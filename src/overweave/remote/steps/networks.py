@@ -9,11 +9,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from typing import Any
 
+from overweave.agent.model.records import ROUTED_LABEL
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.errors import DeadlineExceeded, EngineError, StoreError
 from overweave.core.frozen import frozen
-from overweave.core.model import MTU_OPTION, OWN_PREFIXES, ROUTED_LABEL, VNIS_OPTION
+from overweave.core.model import MTU_OPTION, OWN_PREFIXES, VNIS_OPTION
 from overweave.core.printable import quote_if_invisible
 from overweave.core.protocols import Engine, Json, call_ignoring_404
 from overweave.core.store_protocols import KeyValue

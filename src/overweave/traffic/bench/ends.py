@@ -13,8 +13,8 @@ from overweave.core.frozen import frozen
 from overweave.core.ip import get_vxlan_overhead
 from overweave.core.model import Fleet
 from overweave.core.protocols import Reader
+from overweave.fleet.interface.advertise import Advertise
 from overweave.network.planning import anchor
-from overweave.network.underlay.addresses import Advertise
 from overweave.network.underlay.tunnel_interface import is_userspace_tunnel
 from overweave.remote.facts.base.parsing import require_text, require_uint
 from overweave.remote.facts.host import HostFacts

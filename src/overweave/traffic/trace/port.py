@@ -6,8 +6,9 @@ import re
 from contextlib import closing
 from dataclasses import replace
 
+from overweave.agent.probe.syn import CLOSED, OPEN
 from overweave.checks.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
-from overweave.checks.probing.syn_probes import CLOSED, OPEN, Netns, SynRequest, send_probes
+from overweave.checks.probing.syn_probes import Netns, SynRequest, send_probes
 from overweave.core.command import query_script
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen

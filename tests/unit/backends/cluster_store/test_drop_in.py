@@ -11,7 +11,7 @@ from tests.golden.test_plans import make_deployed_site
 from overweave.backends.cluster_store.host import build_cluster_flags, compute_heartbeat_and_ttl
 from overweave.core.model import Batch, Store
 from overweave.deploy.plan import plan_deployment
-from overweave.network.underlay.addresses import Advertise
+from overweave.fleet.interface.advertise import Advertise
 from overweave.remote.facts.docker.docker_unit import DROP_IN, parse_exec_starts
 from overweave.remote.steps import PassGate, WriteFile
 

@@ -8,12 +8,13 @@ import pytest
 from tests.unit.backends.routed.test_slices import SITE
 from tests.unit.traffic.trace.sides import make_side, make_trace_end
 
+from overweave.agent.model.records import ROUTED_LABEL
 from overweave.agent.model.routed_config import DEVICE, RoutedConfig, RoutedMember
 from overweave.backends.routed.data_path import DATA_PATH
 from overweave.backends.routed.facts.routed import RoutedFacts
 from overweave.backends.routed.trace import RoutedCarrier
 from overweave.core.errors import Refused
-from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL
+from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL
 from overweave.fleet.interface.data_path import Transport
 from overweave.fleet.interface.lookup import serves_other_network, with_backend
 from overweave.network.planning.network import compute_container_mtu, compute_needed_underlay_mtu

@@ -8,6 +8,7 @@ import contextlib
 import pytest
 from tests.contract.fakes import FakeEngine, write_saved_image
 
+from overweave.agent.model.records import PROBE_LABEL
 from overweave.checks.proof.agents import ProbeEndpoint
 from overweave.checks.proof.probes import (
     PROBE_LIFETIME_SECONDS,
@@ -16,7 +17,7 @@ from overweave.checks.proof.probes import (
     run_probe_containers,
 )
 from overweave.core.errors import EngineError, Interrupted, OverweaveError
-from overweave.core.model import PROBE_LABEL, ImageArchive
+from overweave.core.model import ImageArchive
 from overweave.core.parallel import CancelFlag
 
 IMAGE = "busybox:1.36"

@@ -7,6 +7,7 @@ import json
 import pytest
 from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, write_saved_image
 
+from overweave.agent.model.records import PROBE_LABEL
 from overweave.checks.probing.verdict import Verdict
 from overweave.checks.proof.choice import OVERLAY_ONLY, Choice, select_checks
 from overweave.checks.proof.cleartext_capture import ExpectedEncryption
@@ -23,7 +24,7 @@ from overweave.checks.proof.pairs import assign_checks_to_pairs, count_skipped_p
 from overweave.checks.proof.proof_target import ProofTarget
 from overweave.core.command import CommandResult
 from overweave.core.errors import EngineError, Interrupted, OverweaveError, Refused
-from overweave.core.model import PROBE_LABEL, Access, Host, ImageArchive
+from overweave.core.model import Access, Host, ImageArchive
 from overweave.core.names import make_container_name
 from overweave.core.parallel import CancelFlag
 

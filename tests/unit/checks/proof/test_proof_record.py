@@ -18,6 +18,7 @@ from overweave.core.errors import Refused
 from overweave.core.model import Access, Host
 from overweave.core.parallel import CancelFlag
 from overweave.fleet.interface.lookup import backend_of
+from overweave.network.base_backend import PROOF_RECORDS
 
 
 @pytest.fixture
@@ -58,16 +59,16 @@ def test_marker_file_for_passed_connectivity_proof_is_written_and_removed_on_all
     write_proof_record(session, facts)
     assert proof_record.is_proven(session, facts)
     for host in session.hosts.values():
-        assert host.path(f"{proof_record.PROOF_RECORDS}/overweave").is_file()
+        assert host.path(f"{PROOF_RECORDS}/overweave").is_file()
     for _ in range(2):  # what is forgotten already is no error
         proof_record.forget_proofs(session, [session.fleet.network.name])
         assert not proof_record.is_proven(session, facts)
-    assert not any(host.path(proof_record.PROOF_RECORDS).exists() for host in session.hosts.values())
+    assert not any(host.path(PROOF_RECORDS).exists() for host in session.hosts.values())
 
 
 def test_deleting_saved_connectivity_result_keeps_results_of_other_networks(swarm):
     session, site = swarm
-    other = session.hosts["host1"].path(f"{proof_record.PROOF_RECORDS}/other")
+    other = session.hosts["host1"].path(f"{PROOF_RECORDS}/other")
     write_proof_record(session, site.facts())
     other.write_text("x")
     proof_record.forget_proofs(session, [session.fleet.network.name])
@@ -78,7 +79,7 @@ def test_deleting_saved_connectivity_result_keeps_results_of_other_networks(swar
 def test_saved_connectivity_result_is_invalid_if_missing_or_different_on_any_host(swarm, content):
     session, site = swarm
     write_proof_record(session, site.facts())
-    path = session.hosts["host2"].path(f"{proof_record.PROOF_RECORDS}/overweave")
+    path = session.hosts["host2"].path(f"{PROOF_RECORDS}/overweave")
     if content is None:
         path.unlink()
     else:

@@ -13,7 +13,8 @@ from tests.unit.cli.shell.test_mistakes import make_program, parse_line, run_cli
 
 from overweave.cli.execution.executor import cluster_task
 from overweave.cli.execution.printed_commands import complete_commands, keep_options
-from overweave.cli.execution.session import Progress, load_task_fleet
+from overweave.cli.execution.progress import Progress
+from overweave.cli.execution.session import load_task_fleet
 from overweave.cli.report.terminal import SafeConsole
 from overweave.cli.shell import catalogue
 from overweave.cli.shell.entries import name_task, read_entries

@@ -9,7 +9,7 @@ import fabric
 import pytest
 
 from overweave.cli.execution.executor import OUTPUT_OPTIONS, ClusterTask, FleetContext, cluster_task
-from overweave.cli.execution.session import Progress
+from overweave.cli.execution.progress import Progress
 from overweave.cli.shell.collection import collect
 from overweave.core.protocols import CallRecord
 

@@ -11,7 +11,7 @@ import pytest
 from tests.unit.cli.shell.test_mistakes import make_stock_fab, parse_line, run_cli
 
 from overweave.cli.execution import messages
-from overweave.cli.execution.executor import Section
+from overweave.cli.execution.sections import Section
 from overweave.cli.shell import habits, help
 from overweave.cli.shell.collection import collect
 

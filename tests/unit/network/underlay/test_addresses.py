@@ -7,7 +7,8 @@ from ipaddress import IPv4Interface
 import pytest
 
 from overweave.core.model import Access, Host
-from overweave.network.underlay.addresses import Advertise, choose_addresses
+from overweave.fleet.interface.advertise import Advertise
+from overweave.network.underlay.addresses import choose_addresses
 from overweave.remote.facts.net.interfaces import Interface, Interfaces
 
 

@@ -11,8 +11,8 @@ from tests.unit.traffic.trace.test_build import ECHO_LOST, ECHO_OK, make_trace
 
 from overweave.agent.model.policy import build_container_terms
 from overweave.agent.model.routed_config import RoutedConfig, RoutedMember
+from overweave.agent.probe.syn import CLOSED, OPEN
 from overweave.backends.routed.trace import RoutedCarrier
-from overweave.checks.probing.syn_probes import CLOSED, OPEN
 from overweave.cli.report.trace import trace_data
 from overweave.cli.report.trace.trace_text import format_trace_verdict
 from overweave.inventory.load import parse_fleet

@@ -7,16 +7,11 @@ import shutil
 from typing import TYPE_CHECKING
 
 from overweave.agent.project.base.host_project import HostProject, receive_input, send_output
+from overweave.agent.project.files.origins import NOT_DATA
 
 from .checksums import list_attributes
-from .places import locate_data
-from .placing import (
-    NOT_DATA,
-    create_place,
-    create_unfinished,
-    locate_unfinished,
-    split_path,
-)
+from .places import locate_data, locate_unfinished
+from .placing import create_place, create_unfinished, split_path
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

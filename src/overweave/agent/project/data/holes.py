@@ -36,8 +36,8 @@ from .extents import (
     read_blocks,
     reserve_space,
 )
-from .places import locate_data
-from .placing import locate_unfinished, split_path
+from .places import locate_data, locate_unfinished
+from .placing import split_path
 from .streams import Dialogue, hold_dialogue, start_thread
 from .trees import create_file, open_file, walk_files
 

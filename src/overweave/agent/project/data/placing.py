@@ -18,6 +18,7 @@ from overweave.agent.project.base.host_project import HostProject, run_program
 from overweave.agent.project.base.state import LABEL
 from overweave.agent.project.files.origins import (
     ASIDE,
+    NOT_DATA,
     choose_aside_name,
     find_last_write,
     has_files,
@@ -25,7 +26,6 @@ from overweave.agent.project.files.origins import (
     set_aside,
     walk_paths,
 )
-from overweave.agent.project.files.origins import NOT_DATA as NOT_DATA
 
 from .disks import find_missing_disk
 from .mount_points import (
@@ -48,9 +48,9 @@ from .places import (
     foresee_path,
     is_shared,
     locate_data,
+    locate_unfinished,
     require_unused,
 )
-from .places import locate_unfinished as locate_unfinished
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

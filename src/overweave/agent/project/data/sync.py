@@ -18,11 +18,10 @@ from typing import TYPE_CHECKING, Any, TypedDict
 from overweave.agent.model.placement import RecordFields
 from overweave.agent.project.base.frames import CHUNK_BYTES, COPIED, Failure, send_frame
 from overweave.agent.project.base.host_project import OUTPUT_LINES, HostProject, run_program, start_program
-from overweave.agent.project.files.origins import walk_paths
+from overweave.agent.project.files.origins import NOT_DATA, walk_paths
 
 from .daemon import ADDRESS, list_attribute_rules, start_daemon
-from .places import locate_data
-from .placing import NOT_DATA, locate_unfinished
+from .places import locate_data, locate_unfinished
 from .streams import relay_streams
 
 if TYPE_CHECKING:

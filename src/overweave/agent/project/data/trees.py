@@ -9,8 +9,7 @@ import stat
 from typing import TYPE_CHECKING
 
 from overweave.agent.linux.files import open_regular_file
-
-from .placing import NOT_DATA
+from overweave.agent.project.files.origins import NOT_DATA
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -14,8 +14,8 @@ from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject, start_program
 
 from .checksums import Entry, compute_checksums, list_attributes, list_entries
-from .places import compute_fingerprint, locate_data, require_unused
-from .placing import SourceData, locate_unfinished, put_in_place, record_arrival
+from .places import compute_fingerprint, locate_data, locate_unfinished, require_unused
+from .placing import SourceData, put_in_place, record_arrival
 from .streams import Dialogue, hold_dialogue, start_thread
 
 if TYPE_CHECKING:

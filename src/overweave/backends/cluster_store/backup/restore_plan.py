@@ -16,7 +16,7 @@ from overweave.backends.cluster_store.preflight import store
 from overweave.backends.cluster_store.steps.store_restore import RestoreKeys, RestoreStore
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.grouping import group_by_key
-from overweave.network.underlay.addresses import ENGINE_PORT
+from overweave.fleet.interface.advertise import ENGINE_PORT
 from overweave.remote.audit import format_timestamp
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import Live

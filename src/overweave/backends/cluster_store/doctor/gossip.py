@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from ipaddress import IPv4Address
 
+from overweave.agent.gossip.memberlist import PORT
 from overweave.backends.cluster_store.facts.peer_table import parse_peer_table
 from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft
 from overweave.checks.doctor import forwarding
@@ -15,7 +16,7 @@ from overweave.core.findings import Finding, error, note
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.namespaces import find_newest_namespace
 from overweave.remote.facts.store.records import NetworkRecord
-from overweave.remote.gossip.exchange import PORT, DepartedEndpoint
+from overweave.remote.gossip.exchange import DepartedEndpoint
 from overweave.remote.gossip.islands import find_gossip_partitions, find_unseen_peers
 from overweave.remote.steps import JoinGossip, Step
 

@@ -15,8 +15,8 @@ from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.model import SPEC_LABEL
 from overweave.core.store_versions import check_store_version
+from overweave.fleet.interface.advertise import ENGINE_PORT
 from overweave.network.required_ports import list_required_ports
-from overweave.network.underlay.addresses import ENGINE_PORT
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import abbreviate_names
 

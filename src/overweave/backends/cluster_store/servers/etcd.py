@@ -17,7 +17,8 @@ from overweave.backends.cluster_store.steps.etcd_servers import AddMember, Remov
 from overweave.backends.cluster_store.stores import etcd
 from overweave.core.findings import Finding, error
 from overweave.core.model import Fleet
-from overweave.network.underlay.addresses import Advertise, choose_advertise_addresses
+from overweave.fleet.interface.advertise import Advertise
+from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import (

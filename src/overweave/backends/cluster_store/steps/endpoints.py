@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from dataclasses import field
 
+from overweave.agent.gossip.memberlist import PORT
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.protocols import call_ignoring_404
 from overweave.remote.facts.store.records import ENDPOINTS_PREFIX
-from overweave.remote.gossip.exchange import PORT, DepartedEndpoint, announce_departed_endpoints
+from overweave.remote.gossip.exchange import DepartedEndpoint, announce_departed_endpoints
 from overweave.remote.steps.base import (
     Removal,
     Repair,

@@ -9,8 +9,14 @@ from dataclasses import field
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.policy import DENY_ALL_RULES, MAX_POLICY_BYTES, POLICY_FILE, Rule, parse_policy
-from overweave.agent.model.policy import GATE_FILE as GATE_FILE
+from overweave.agent.model.policy import (
+    DENY_ALL_RULES,
+    GATE_FILE,
+    MAX_POLICY_BYTES,
+    POLICY_FILE,
+    Rule,
+    parse_policy,
+)
 from overweave.agent.model.records import load_json_text
 from overweave.agent.model.routed_config import LEDGER_NAME, VXLAN, RoutedConfig, parse_routed_config
 from overweave.agent.routed.errors import MAX_MESSAGE_LENGTH, parse_errors

@@ -5,10 +5,10 @@ from __future__ import annotations
 import shlex
 from dataclasses import field
 
+from overweave.agent.model.policy import GATE_FILE
 from overweave.agent.model.routed_config import POLICY_TABLE
 from overweave.backends.routed.facts.routed import (
     GATE,
-    GATE_FILE,
     NAME,
     POLICY,
     POLICY_REVISION_FILE,

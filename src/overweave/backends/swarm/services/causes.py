@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from ipaddress import ip_address
 
-from overweave.checks.preflight import firewall
+from overweave.checks.preflight import firewall, firewall_tunnel
 from overweave.core.findings import Severity
 from overweave.core.frozen import frozen
 from overweave.fleet.session import Session
@@ -83,7 +83,7 @@ def describe_blocking_rules(
         chosen, lambda name: gather_machine(session.hosts[name], site.facts.hosts[name], clock=session.clock)
     ).values
     facts = replace(site.facts, machines=machines)
-    overlay_findings = (*firewall.check_tunnel_firewall(facts), *firewall.check_firewall_rules(facts))
+    overlay_findings = (*firewall_tunnel.check_tunnel_firewall(facts), *firewall.check_firewall_rules(facts))
     problems = [
         (finding.host, finding.seen, finding.fix)
         for finding in overlay_findings

@@ -10,9 +10,10 @@ import contextlib
 from collections.abc import Collection, Iterator, Mapping
 from secrets import token_hex
 
+from overweave.agent.model.addresses import HOLD_LABEL
+from overweave.agent.model.records import PROBE_LABEL
 from overweave.checks.probing.syn_probes import Netns
 from overweave.checks.validate import provide_images_temporarily
-from overweave.core.model import HOLD_LABEL, PROBE_LABEL
 from overweave.core.protocols import call_ignoring_404
 from overweave.core.waiting import holds_within
 from overweave.fleet.session import Session

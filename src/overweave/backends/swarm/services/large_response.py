@@ -6,7 +6,7 @@ import contextlib
 import re
 from collections.abc import Sequence
 
-from overweave.agent.probe.replicas import LARGE_ANSWER_BYTES as LARGE_ANSWER_BYTES
+from overweave.agent.probe.replicas import LARGE_ANSWER_BYTES
 from overweave.checks.probing.syn_verdicts import NotChecked, combine_verdicts
 from overweave.checks.probing.verdict import Verdict
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, UsageError

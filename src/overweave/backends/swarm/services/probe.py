@@ -8,8 +8,7 @@ from dataclasses import dataclass, field
 from secrets import token_hex
 from typing import Any
 
-from overweave.agent.probe.replicas import ANSWER_SECONDS, LARGE_ANSWER_BYTES, LARGE_PORT
-from overweave.agent.probe.replicas import PORT as PORT
+from overweave.agent.probe.replicas import ANSWER_SECONDS, LARGE_ANSWER_BYTES, LARGE_PORT, PORT
 from overweave.checks.probing.verdict import Verdict
 from overweave.checks.proof.matrix import list_heavy_check_peers
 from overweave.core.errors import ConnectionProblem, DeadlineExceeded, NoWayToPorts

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from overweave.agent.probe import replicas
 from overweave.backends.swarm import ingress
 from overweave.checks.gather import gather_facts
 from overweave.checks.probing.verdict import Verdict
@@ -122,7 +123,7 @@ def _add_failure_causes(
     """Return the test results with likely causes of their failures added: missing IPVS and blocking firewall
     rules."""
     mesh = [PublishedHostPort(port) for port in (running.mesh, running.large) if port]
-    ports = {host: [PublishedHostPort(port, probe.PORT), *mesh] for host, port in running.ports.items()}
+    ports = {host: [PublishedHostPort(port, replicas.PORT), *mesh] for host, port in running.ports.items()}
     no_ipvs_hosts = (
         causes.find_hosts_without_ipvs(session) if any(kind in NEEDS_IPVS for _, kind in proof.red) else ()
     )

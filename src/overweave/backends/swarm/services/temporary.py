@@ -6,8 +6,8 @@ import contextlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
+from overweave.agent.model.records import PROBE_LABEL
 from overweave.checks.proof.probes import build_probe_command
-from overweave.core.model import PROBE_LABEL
 from overweave.core.parallel import run_parallel
 from overweave.core.protocols import Clock, Engine, Json
 from overweave.core.waiting import wait_until

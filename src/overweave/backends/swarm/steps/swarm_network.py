@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
+from overweave.agent.model.records import PROBE_LABEL
 from overweave.backends.swarm.overlay_state import fetch_gossiped_names, is_address_free
 from overweave.core.frozen import frozen
-from overweave.core.model import PROBE_LABEL
 from overweave.core.protocols import Activity, EngineReader, call_ignoring_404
 from overweave.core.waiting import holds_within
 from overweave.remote.facts.base.parsing import get_nested

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from overweave.checks.probing.syn_probes import CLOSED
+from overweave.agent.probe.syn import CLOSED
 from overweave.checks.probing.syn_verdicts import MAX_LISTED_NAMES, format_sorted_names
 from overweave.core.grouping import group_by_key
 from overweave.traffic.trace.find_container import ResolvedAlias

@@ -8,13 +8,13 @@ from dataclasses import field, replace
 from typing import Any
 
 from overweave.agent.model.engine_needs import EngineLack, parse_engine_lack
-from overweave.agent.model.records import SWARM_TASK_LABEL as SWARM_TASK_LABEL
+from overweave.agent.model.records import ROUTED_LABEL, SWARM_TASK_LABEL
 from overweave.core.command import CommandResult, query_file, query_script
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, parse_docker_version
 from overweave.core.errors import EngineError, EngineSilent
 from overweave.core.frozen import frozen
 from overweave.core.image_names import normalise_image_name
-from overweave.core.model import ETCD, OWN_LABELS, ROUTED_LABEL
+from overweave.core.model import ETCD, OWN_LABELS
 from overweave.core.protocols import EngineReader, Json, Reader, call_ignoring_404
 from overweave.core.render import read_bundled_script
 from overweave.remote.facts.base.absent import Absent

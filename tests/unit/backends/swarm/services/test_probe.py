@@ -8,10 +8,11 @@ from types import SimpleNamespace
 import pytest
 from tests.contract.fakes import FakeClock, FakeEngine
 
+from overweave.agent.model.records import PROBE_LABEL
 from overweave.backends.swarm.services import probe as services
 from overweave.backends.swarm.services.matrix import judge_ports
 from overweave.core.errors import DeadlineExceeded, EngineError
-from overweave.core.model import PROBE_LABEL, Fleet
+from overweave.core.model import Fleet
 from overweave.core.parallel import CancelFlag
 
 

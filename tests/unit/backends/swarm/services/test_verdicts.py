@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from overweave.agent.probe.syn import CLOSED, OPEN
 from overweave.backends.swarm.services.large_response import judge_answer
 from overweave.checks.probing.service_tasks import PlacedService
-from overweave.checks.probing.syn_probes import CLOSED, OPEN, SynProbe
+from overweave.checks.probing.syn_probes import SynProbe
 from overweave.checks.probing.syn_verdicts import (
     NotChecked,
     combine_verdicts,

@@ -9,7 +9,7 @@ from tests.unit.backends.swarm.services.test_matrix import make_service_proof
 
 from overweave.backends.swarm.services.matrix import MESH_PORT, VIRTUAL_ADDRESS
 from overweave.checks.probing.syn_verdicts import NotChecked
-from overweave.cli.report import text
+from overweave.cli.report import terminal
 from overweave.cli.report.proof import services_data, services_text
 
 EXPECTED_TEXT = """\
@@ -26,7 +26,7 @@ without it
 
 
 def test_text_report_shows_table_failures_and_cause(capsys):
-    console = text.console()
+    console = terminal.console()
     console.width = 104
     console.print(
         services_text.render_service_proof(make_service_proof(kinds=(VIRTUAL_ADDRESS,), without=("b",)))
@@ -37,7 +37,7 @@ def test_text_report_shows_table_failures_and_cause(capsys):
 def test_skipped_service_check_shows_reason_and_counts_as_neither_passed_nor_failed(capsys):
     checks = dict(make_service_proof().checks["a"]) | {MESH_PORT: NotChecked(detail="only IPv4")}
     result = replace(make_service_proof(), checks={"a": checks, "b": checks})
-    text.console().print(services_text.render_service_proof(result))
+    terminal.console().print(services_text.render_service_proof(result))
     assert "  not checked a, b  mesh port: only IPv4" in capsys.readouterr().out
     assert (result.green, result.red) == (False, ())
 
