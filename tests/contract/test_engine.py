@@ -8,7 +8,7 @@ import tarfile
 import pytest
 from tests.contract.oci import write_oci_layout
 
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.backends.swarm.services.probe import build_probe_spec as service_spec
 from overweave.core.command import Secret
 from overweave.core.errors import EngineError, UsageError

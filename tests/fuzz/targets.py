@@ -11,7 +11,9 @@ from overweave.agent.fleet_socket.api import answer_request
 from overweave.agent.fleet_socket.request_parser import Refusal, parse_request
 from overweave.agent.fleet_socket.view import FleetView
 from overweave.agent.model.policy import DENY_ALL_RULES, Policy
-from overweave.agent.model.records import Endpoint, Listing, Published, encode_json_word, load_json_text
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.record_json import encode_json_word, load_json_text
+from overweave.agent.model.records import Endpoint, Published
 from overweave.agent.model.routed_config import RoutedConfig, RoutedMember
 from overweave.agent.model.shared_containers import ENDPOINT_FIELDS, HOSTS, SET, SharedContainer
 from overweave.agent.monitor import peers

@@ -26,7 +26,7 @@ from overweave.remote.facts.docker.attachments import parse_attachments
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.tuning import FILES, QUEUE
 from overweave.remote.facts.swarm.migration import RECORD_QUERY
-from overweave.remote.lock import FleetLock
+from overweave.remote.host_lock import FleetLock
 from overweave.remote.steps import Plan
 
 from .site import Site

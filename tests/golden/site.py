@@ -67,8 +67,9 @@ from overweave.projects.hosts.addresses import ForgetAddresses
 from overweave.projects.hosts.departure import RemoveSecrets
 from overweave.projects.steps.addresses import TranslateAddresses
 from overweave.remote.facts.base.absent import Absent
+from overweave.remote.facts.docker.daemon_json import DaemonJson
 from overweave.remote.facts.docker.docker_unit import DROP_IN, DockerUnit
-from overweave.remote.facts.docker.engine import Container, DaemonJson, Engine, IpamPool, NetworkFact
+from overweave.remote.facts.docker.engine import Container, Engine, IpamPool, NetworkFact
 from overweave.remote.facts.docker.peers import Peers
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

@@ -17,6 +17,7 @@ from overweave.agent.model.routed_bgp import BgpConfig, Router, Uplink
 from overweave.agent.model.routed_config import RoutedConfig
 from overweave.agent.model.segments import Segment
 from overweave.agent.routed import guard, policy_tables
+from overweave.agent.routed.firewall_accepts import build_iptables_accepts
 from overweave.agent.routed.names import RoutedContainer
 
 CONFIG = RoutedConfig("net", "10.211.0.0/16", "fd4f:5700::/48", 24, "vxlan", 8472, 1450, 1, MEMBERS, number=1)
@@ -39,7 +40,7 @@ def render_routed_guard(**settings):
     policies = (
         f"# ip xfrm policy add {key} {action}\n" for key, action in guard.build_xfrm_policies(config).items()
     )
-    openings = (f"# iptables -A {rule}\n" for rule in guard.build_iptables_accepts(config, 0))
+    openings = (f"# iptables -A {rule}\n" for rule in build_iptables_accepts(config, 0))
     return "".join((guard.render_guard_table(config), *policies, *openings))
 
 

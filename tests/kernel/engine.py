@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler
 
 from tests.kernel.namespaces import Namespace
 
-from overweave.agent.model.records import ROUTED_LABEL
+from overweave.agent.model.labels import ROUTED_LABEL
 
 NETWORK = "overweave"
 

@@ -12,13 +12,9 @@ from tests.kernel.test_segments import BACK, FRONT
 
 from overweave.agent.check.requests import CheckRequests
 from overweave.agent.linux.translations import write_translations
-from overweave.agent.model.records import (
-    ANCHOR_PREFIX,
-    KINDS,
-    Host,
-    ProbeSettings,
-    Target,
-)
+from overweave.agent.model.labels import ANCHOR_PREFIX
+from overweave.agent.model.probe_messages import ProbeSettings
+from overweave.agent.model.records import KINDS, Host, Target
 from overweave.agent.model.routed_config import POLICY_TABLE
 from overweave.agent.monitor.watch import WatchRequestHandler
 from overweave.agent.probe.trace_translations import TranslationRequestHandler

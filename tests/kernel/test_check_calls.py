@@ -8,7 +8,7 @@ from tests.kernel.test_check_agent import HOSTS
 
 from overweave.agent.check.requests import CheckRequests
 from overweave.agent.linux.sockets import get_address_family
-from overweave.agent.model.records import ProbeSettings
+from overweave.agent.model.probe_messages import ProbeSettings
 from overweave.agent.probe.sender import Probe, send_probes
 
 pytestmark = pytest.mark.kernel

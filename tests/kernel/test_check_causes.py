@@ -9,7 +9,7 @@ from tests.kernel.test_check_agent import HOSTS
 from tests.kernel.test_segments import FRONT
 
 from overweave.agent.check.requests import CheckRequests
-from overweave.agent.model.records import ProbeSettings
+from overweave.agent.model.probe_messages import ProbeSettings
 from overweave.agent.model.routed_config import BRIDGE
 from overweave.checks.check.causes.search import CauseSearch
 from overweave.checks.check.verdict import iter_probe_findings

@@ -21,8 +21,11 @@ from overweave.agent.linux.translations import (
 )
 from overweave.agent.model.addresses import locate_book
 from overweave.agent.model.monitor_config import MonitorConfig
-from overweave.agent.model.placement import STATE_FOLDER, locate_record, make_empty_record
-from overweave.agent.model.records import Host, ProbeSettings, encode_json_word
+from overweave.agent.model.placement import STATE_FOLDER
+from overweave.agent.model.probe_messages import ProbeSettings
+from overweave.agent.model.record_format import locate_record, make_empty_record
+from overweave.agent.model.record_json import encode_json_word
+from overweave.agent.model.records import Host
 from overweave.agent.probe.sender import Probe, send_probes
 from overweave.agent.project.base.state import LABEL
 from overweave.lab.waiting import wait_for

@@ -15,7 +15,7 @@ from tests.kernel.test_project_data import Shop
 from overweave.agent.linux.conntrack import delete_stale_connections
 from overweave.agent.linux.translations import write_translations
 from overweave.agent.model.addresses import Target, locate_book
-from overweave.agent.model.placement import locate_record
+from overweave.agent.model.record_format import locate_record
 from overweave.core.compose import ComposeSource, ListedMembers
 from overweave.projects.check.addresses import find_address_faults
 

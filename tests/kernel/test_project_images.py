@@ -6,7 +6,7 @@ import pytest
 from tests.kernel.project_fleet import tool
 from tests.kernel.test_project_data import Shop
 
-from overweave.agent.model.placement import locate_record
+from overweave.agent.model.record_format import locate_record
 from overweave.core.errors import OverweaveError
 from overweave.projects.releases.usability import find_unusable_releases
 from overweave.projects.survey.facts import survey_project

@@ -8,7 +8,8 @@ from tests.kernel.project_fleet import tool
 from tests.kernel.test_project_data import Shop
 from tests.kernel.test_project_health import ask_monitor
 
-from overweave.agent.model.placement import DRAIN_FILE, FORMAT_VERSION, Drain, locate_record
+from overweave.agent.model.drain_mark import DRAIN_FILE, Drain
+from overweave.agent.model.record_format import FORMAT_VERSION, locate_record
 from overweave.agent.project.base.records import mark_host
 from overweave.core.errors import OverweaveError, Refused
 from overweave.projects.check.placements import check_placements

@@ -5,7 +5,7 @@ import json
 import pytest
 from tests.kernel.namespaces import assert_arrives, assert_dropped
 
-from overweave.agent.model.placement import locate_record, make_empty_record
+from overweave.agent.model.record_format import locate_record, make_empty_record
 from overweave.agent.model.routed_config import SHUT_OUT_TABLE
 from overweave.backends.routed.facts.routed import CONFIG
 from overweave.lab.waiting import wait_for

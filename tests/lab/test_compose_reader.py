@@ -12,7 +12,7 @@ from tests.lab.marks import CURRENT
 from tests.lab.projects import PLUGIN
 from tests.unit.inventory.test_compose import CASES, MAIN, OVERRIDE, TIED, write_files
 
-from overweave.agent.model.placement import make_empty_record
+from overweave.agent.model.record_format import make_empty_record
 from overweave.agent.project.base.host_project import ENVIRONMENT
 from overweave.agent.project.containers.evidence import hide_secrets
 from overweave.inventory.compose.read import read_project

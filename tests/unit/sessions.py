@@ -16,7 +16,7 @@ from overweave.fleet.session import LIVENESS_QUERY, Session
 from overweave.inventory import load
 from overweave.remote.facts.docker import engine_death
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.lock import FleetLock
+from overweave.remote.host_lock import FleetLock
 
 OVERLAY_ID = "kp3q8m0v2jt7"
 LINKS = json.dumps([{"ifname": "eth0", "ifindex": 2, "addr_info": []}])

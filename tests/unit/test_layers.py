@@ -199,11 +199,13 @@ def test_every_third_party_import_is_allowlisted():
 
 BETWEEN_BACKENDS = ("backends/choice", "operations/migrate/")
 """Modules that choose a backend, or move a fleet from one to another."""
+ABOVE_BACKENDS = ("operations/", "cli/")
+"""These may import a backend, and so need no member of the interface for what only one backend has."""
 DESIRED_STATE_MODULES = ("core/model", "inventory/")
 """The inventory has keys for each backend, and the wanted state has their values."""
 BACKEND_ATTRIBUTE_READERS = {
-    "in_swarm": (*BETWEEN_BACKENDS, *DESIRED_STATE_MODULES, "backends/swarm/"),
-    "has_store": (*DESIRED_STATE_MODULES, "backends/cluster_store/"),
+    "in_swarm": (*ABOVE_BACKENDS, *BETWEEN_BACKENDS, *DESIRED_STATE_MODULES, "backends/swarm/"),
+    "has_store": (*ABOVE_BACKENDS, *DESIRED_STATE_MODULES, "backends/cluster_store/"),
     "is_etcd": (*BETWEEN_BACKENDS, *DESIRED_STATE_MODULES, "backends/cluster_store/"),
     "backend": (
         *BETWEEN_BACKENDS,
@@ -331,9 +333,7 @@ def test_backends_are_imported_only_by_cli_by_migration_and_by_backend_selection
         and imported.startswith("backends/")
         and imported.split("/")[:2] != module.split("/")[:2]
     ]
-    assert [
-        pair for pair in foreign if not pair[0].startswith((*BETWEEN_BACKENDS, "operations/", "cli/"))
-    ] == []
+    assert [pair for pair in foreign if not pair[0].startswith((*BETWEEN_BACKENDS, *ABOVE_BACKENDS))] == []
 
 
 ONE_PATH = {"run_operation", "run_change"}

@@ -12,8 +12,9 @@ from ipaddress import IPv4Network
 from pathlib import Path
 
 from overweave.agent.model.addresses import HOLD_LABEL, HOLD_PREFIX
+from overweave.agent.model.labels import ANCHOR_PREFIX, PROBE_LABEL
 from overweave.agent.model.policy import Rule
-from overweave.agent.model.records import ANCHOR_PREFIX, PROBE_LABEL, Accept, Target
+from overweave.agent.model.records import Accept, Target
 from overweave.agent.model.routed_bgp import BgpConfig
 
 from .command import Secret

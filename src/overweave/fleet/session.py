@@ -25,7 +25,8 @@ from overweave.remote.audit import Audit, NullAudit, Run
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.lock import FleetLock, ReaderTurns, hold_fleet_lock
+from overweave.remote.host_lock import FleetLock
+from overweave.remote.lock import ReaderTurns, hold_fleet_lock
 from overweave.remote.ssh.host import SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
 

@@ -15,7 +15,7 @@ from overweave.core.waiting import wait_until
 
 from .facts.base.question import define_question
 from .facts.system.before import FOLDER
-from .lock import run_with_restart_lock
+from .restart_lock import run_with_restart_lock
 
 PACKAGE_MANAGERS = ("apt-get", "dnf", "yum", "zypper", "pacman")
 TUNNEL_PACKAGES_FILE = f"{FOLDER}/packages"

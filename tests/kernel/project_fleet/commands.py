@@ -17,7 +17,7 @@ from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
 from overweave.inventory.load import parse_fleet
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.lock import FleetLock
+from overweave.remote.host_lock import FleetLock
 
 IS_FORMER = not find_spec("overweave.projects.change")
 """Whether the code is that of 3113de0b, in which the histories must find its known faults."""

@@ -12,7 +12,7 @@ from overweave.agent.fleet_socket.exchange import ContainerExchange, Subscriber,
 from overweave.agent.fleet_socket.link import Link
 from overweave.agent.fleet_socket.main import SocketServer
 from overweave.agent.fleet_socket.request_parser import Refusal, parse_request
-from overweave.agent.model.records import ProbeSettings
+from overweave.agent.model.probe_messages import ProbeSettings
 from overweave.agent.model.shared_containers import API_SOCKET, DROP, SET
 from overweave.checks.doctor.proxies import find_proxy_problems
 from overweave.remote.facts.docker.engine import Container

@@ -13,7 +13,7 @@ from overweave.core.parallel import CancelFlag
 from overweave.deploy.changes import restore_anchors
 from overweave.deploy.plan import plan_deployment
 from overweave.fleet.session import Session
-from overweave.remote.lock import FleetLock
+from overweave.remote.host_lock import FleetLock
 from overweave.remote.steps import RemoveNetwork
 
 FORMER_NETWORK = ["overlay", "global", ["10.99.0.0/16"], {}]

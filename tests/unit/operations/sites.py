@@ -6,7 +6,7 @@ from tests.golden.sessions import open_session
 from tests.golden.site import Site, SiteHost, inventory_of
 from tests.golden.test_plans import converge_site, deploy, make_deployed_site
 
-from overweave.agent.model.placement import make_empty_record
+from overweave.agent.model.record_format import make_empty_record
 from overweave.backends.cluster_store.backup.save import take_store_backup
 from overweave.checks.gather import gather_facts
 from overweave.operations.migrate.operation import Migrate

@@ -1,7 +1,7 @@
 """The addresses of the project shop on one overlay, as plain values."""
 
 from overweave.agent.model.addresses import Endpoint, HostNetwork, Lease, make_empty_survey
-from overweave.agent.model.placement import make_empty_record
+from overweave.agent.model.record_format import make_empty_record
 from overweave.projects.addresses.fleet import FleetAddresses
 from overweave.projects.addresses.leases import Leases
 

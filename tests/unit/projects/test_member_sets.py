@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from tests.unit.projects.test_up_plan import make_host, read_files
 
-from overweave.agent.model.placement import make_empty_record
+from overweave.agent.model.record_format import make_empty_record
 from overweave.core.compose import ListedMembers
 from overweave.core.errors import UsageError
 from overweave.inventory.load import parse_fleet

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 from tests.golden.site import Site, inventory_of
 
-from overweave.agent.model.placement import make_empty_record
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
+from overweave.agent.model.record_format import make_empty_record
 from overweave.deploy.project_losses import has_services
 from overweave.network.planning.abandoned import plan_readmission
 from overweave.projects.data.memory import make_place

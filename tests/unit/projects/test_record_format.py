@@ -2,7 +2,12 @@
 
 import pytest
 
-from overweave.agent.model.placement import FORMAT_VERSION, NEWER_FORMAT, complete_record, make_empty_record
+from overweave.agent.model.record_format import (
+    FORMAT_VERSION,
+    NEWER_FORMAT,
+    complete_record,
+    make_empty_record,
+)
 
 FIRST_RECORD = {
     "version": 1,

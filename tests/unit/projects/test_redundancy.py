@@ -4,8 +4,10 @@ from itertools import permutations
 
 import pytest
 
-from overweave.agent.model.health import HostHealth, judge_project
-from overweave.agent.model.placement import Drain, make_empty_record
+from overweave.agent.model.drain_mark import Drain
+from overweave.agent.model.health import judge_project
+from overweave.agent.model.host_health import HostHealth
+from overweave.agent.model.record_format import make_empty_record
 from overweave.agent.model.vitals import Vitals
 from overweave.agent.monitor.project_watch import judge_groups
 from overweave.checks.probing.verdict import Verdict

@@ -6,7 +6,8 @@ import pytest
 from rich.console import Console, Group
 from tests.unit.projects.test_up_plan import make_host, plan_for_states, read_files
 
-from overweave.agent.model.placement import Drain, make_empty_record
+from overweave.agent.model.drain_mark import Drain
+from overweave.agent.model.record_format import make_empty_record
 from overweave.cli.report.projects import render_placements
 from overweave.cli.report.site_addresses import render_other_ports
 from overweave.core.compose import ListedMembers

@@ -2,7 +2,8 @@
 
 import pytest
 
-from overweave.agent.model.placement import Drain, make_empty_record
+from overweave.agent.model.drain_mark import Drain
+from overweave.agent.model.record_format import make_empty_record
 from overweave.agent.model.releases import UP, Attempt
 from overweave.projects.releases.advice import advise_on_unfinished
 from overweave.projects.releases.history import find_history

@@ -5,7 +5,8 @@ import os
 import pytest
 from tests.unit.inventory.test_compose import MAIN, write_files
 
-from overweave.agent.model.placement import ServiceContainer, make_empty_record
+from overweave.agent.model.record_format import make_empty_record
+from overweave.agent.model.service_container import ServiceContainer
 from overweave.cli.shell.habits import translate_compose_words
 from overweave.core.errors import Refused, UsageError
 from overweave.inventory.load import parse_fleet

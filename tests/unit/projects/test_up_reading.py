@@ -8,7 +8,8 @@ from tests.unit.inventory.test_compose import MAIN
 from tests.unit.projects.test_up_plan import FOLDER, plan_for_states, read_files
 
 from overweave.agent.model.needs import HostImage, Ports
-from overweave.agent.model.placement import ServiceContainer, make_empty_record
+from overweave.agent.model.record_format import make_empty_record
+from overweave.agent.model.service_container import ServiceContainer
 from overweave.checks.doctor.proxies import find_proxy_problems
 from overweave.core.errors import Refused, UsageError
 from overweave.inventory.compose.ports import list_fixed_ports

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 from invoke.parser import Parser
 
-from overweave.agent.model.health import judge_visits
-from overweave.agent.model.placement import ServiceContainer, make_empty_record
+from overweave.agent.model.record_format import make_empty_record
+from overweave.agent.model.service_container import ServiceContainer
+from overweave.agent.model.visit_health import judge_visits
 from overweave.agent.model.visits import Answer, Site, Visit
 from overweave.cli.report.site_addresses import list_addresses
 from overweave.cli.shell.collection import collect

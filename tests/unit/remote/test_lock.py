@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from tests.contract.fakes import FakeClock, FakeHost
 
+from overweave.agent.model.labels import LOCK_PATH
 from overweave.core.command import change_script
 from overweave.core.errors import ConnectionProblem, OverweaveError, Refused
 from overweave.core.model import Access, Host
@@ -23,16 +24,9 @@ from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
 from overweave.remote import undo
 from overweave.remote.audit import Run
-from overweave.remote.lock import (
-    LOCK_PATH,
-    PROGRESS_BY_STATUS,
-    READER_WAIT_SECONDS,
-    ROLLBACK_SECONDS,
-    Locked,
-    ReaderTurns,
-    hold_fleet_lock,
-    run_with_restart_lock,
-)
+from overweave.remote.host_lock import PROGRESS_BY_STATUS, ROLLBACK_SECONDS
+from overweave.remote.lock import READER_WAIT_SECONDS, Locked, ReaderTurns, hold_fleet_lock
+from overweave.remote.restart_lock import run_with_restart_lock
 from overweave.remote.ssh.silence import SILENCE_SECONDS
 
 

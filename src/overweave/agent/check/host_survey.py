@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.linux.listeners import list_tcp_listeners
 from overweave.agent.model.addresses import HOLD_LABEL
-from overweave.agent.model.records import PROBE_LABEL, RESERVED_ADDRESSES, SWARM_TASK_LABEL, is_ip
+from overweave.agent.model.labels import PROBE_LABEL, SWARM_TASK_LABEL
+from overweave.agent.model.record_json import is_ip
+from overweave.agent.model.records import RESERVED_ADDRESSES
 from overweave.agent.runtime.engine import EngineClient, EngineError
 from overweave.agent.runtime.start_errors import describe_start_error
 

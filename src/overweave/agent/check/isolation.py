@@ -10,7 +10,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.records import ANCHOR_PREFIX, ISOLATED, Endpoint
+from overweave.agent.model.labels import ANCHOR_PREFIX
+from overweave.agent.model.records import ISOLATED, Endpoint
 from overweave.agent.probe.sender import Probe
 
 from .measurements import DISCARD_PORT, MeasurementOutcome

@@ -8,17 +8,9 @@ import socket
 from typing import TYPE_CHECKING
 
 from overweave.agent.linux.namespaces import HOST_NAMESPACE, enter_namespace
-from overweave.agent.model.records import (
-    PEERS,
-    Call,
-    Hop,
-    Listing,
-    LookupTrace,
-    ProbeSettings,
-    Result,
-    Route,
-    decode_records,
-)
+from overweave.agent.model.probe_messages import Listing, ProbeSettings
+from overweave.agent.model.record_json import decode_records
+from overweave.agent.model.records import PEERS, Call, Hop, LookupTrace, Result, Route
 from overweave.agent.probe.hops import HopCapture
 from overweave.agent.probe.sender import Probe, read_syn_arrivals, send_probes
 from overweave.agent.probe.syn import open_syn_watcher

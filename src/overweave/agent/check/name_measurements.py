@@ -8,7 +8,8 @@ from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from overweave.agent.linux.namespaces import HOST_NAMESPACE
-from overweave.agent.model.records import LOOKUP, OUTSIDE_NAMES, TO_TARGET, Endpoint, Target, is_ip
+from overweave.agent.model.record_json import is_ip
+from overweave.agent.model.records import LOOKUP, OUTSIDE_NAMES, TO_TARGET, Endpoint, Target
 from overweave.agent.probe.dns import RESOLVER
 from overweave.agent.probe.sender import RCODES, REPLY, Probe, ProbeAnswer
 from overweave.agent.probe.syn import OPEN

@@ -5,7 +5,8 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.records import Endpoint, Listing
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.records import Endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

@@ -6,7 +6,8 @@ import contextlib
 import os
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.records import Published, Target, is_ip
+from overweave.agent.model.record_json import is_ip
+from overweave.agent.model.records import Published, Target
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -9,7 +9,8 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
-from overweave.agent.model.records import Call, Hop, Listing, LookupTrace, ProbeSettings, Result, Route
+from overweave.agent.model.probe_messages import Listing, ProbeSettings
+from overweave.agent.model.records import Call, Hop, LookupTrace, Result, Route
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING
 
 from overweave.agent.linux.listeners import ANY_ADDRESS
 from overweave.agent.linux.namespaces import HOST_NAMESPACE
+from overweave.agent.model.probe_messages import Listing, ProbeSettings
+from overweave.agent.model.record_json import is_ip
 from overweave.agent.model.records import (
     CONNTRACK_FULL,
     EGRESS,
@@ -22,11 +24,8 @@ from overweave.agent.model.records import (
     POLICY,
     PORTS,
     Endpoint,
-    Listing,
-    ProbeSettings,
     Published,
     Result,
-    is_ip,
 )
 from overweave.agent.probe.sender import Probe
 from overweave.agent.runtime.resolv_conf import HOST_RESOLV_CONFS, is_public_address, read_host_name_servers

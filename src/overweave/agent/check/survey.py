@@ -14,17 +14,11 @@ from overweave.agent.linux.listeners import ANY_ADDRESS, list_tcp_listeners, lis
 from overweave.agent.linux.namespaces import enter_namespace
 from overweave.agent.linux.routing import find_source_and_mtu
 from overweave.agent.model.addresses import HOLD_LABEL
+from overweave.agent.model.labels import PROBE_LABEL, ROUTED_LABEL, SWARM_TASK_LABEL
 from overweave.agent.model.policy import OVERWEAVE_LABELS, build_container_terms
-from overweave.agent.model.records import (
-    PROBE_LABEL,
-    ROUTED_LABEL,
-    SWARM_TASK_LABEL,
-    UNKNOWN_PORTS,
-    Endpoint,
-    Listing,
-    Published,
-    is_ip,
-)
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.record_json import is_ip
+from overweave.agent.model.records import UNKNOWN_PORTS, Endpoint, Published
 from overweave.agent.model.routed_config import BRIDGE
 from overweave.agent.probe.dns import RESOLVER
 from overweave.agent.probe.sender import Probe, send_probes

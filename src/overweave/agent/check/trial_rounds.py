@@ -6,13 +6,13 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.policy import TCP, UDP
+from overweave.agent.model.probe_messages import Listing
 from overweave.agent.model.records import (
     ALLOWED,
     FORBIDDEN,
     OTHER_POLICY,
     POLICY,
     Endpoint,
-    Listing,
     Published,
     Result,
 )

@@ -24,7 +24,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from overweave.agent.linux.sockets import get_address_family
-from overweave.agent.model.records import Host, ProbeSettings
+from overweave.agent.model.probe_messages import ProbeSettings
+from overweave.agent.model.records import Host
 from overweave.agent.model.shared_containers import (
     BEAT,
     DROP,

@@ -9,7 +9,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.addresses import HOLD_LABEL
-from overweave.agent.model.records import ANCHOR_PREFIX, PROBE_LABEL
+from overweave.agent.model.labels import ANCHOR_PREFIX, PROBE_LABEL
 from overweave.agent.model.shared_containers import (
     API_SOCKET,
     ENDPOINT_FIELDS,

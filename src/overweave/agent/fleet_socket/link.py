@@ -7,7 +7,7 @@ import socket
 import time
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 from overweave.agent.runtime.loop import EventLoop
 from overweave.agent.runtime.signed_stream import SignedListStream
 

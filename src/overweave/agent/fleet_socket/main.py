@@ -16,7 +16,7 @@ import time
 from http import HTTPStatus
 from typing import Any
 
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 from overweave.agent.model.shared_containers import REPORT, SharedContainer
 from overweave.agent.runtime.service import exit_on_thread_crash, take_inherited_sockets
 

@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping

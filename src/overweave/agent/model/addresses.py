@@ -10,8 +10,8 @@ import json
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Dict, TypedDict
 
+from .labels import ROUTED_LABEL
 from .placement import STATE_FOLDER
-from .records import ROUTED_LABEL
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from .records import ProbeSettings
+from .probe_messages import ProbeSettings
 
 TEXTFILE = "overweave-monitor.prom"
 

@@ -13,7 +13,8 @@ from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .addresses import HOLD_LABEL
-from .records import PROBE_LABEL, load_json_text
+from .labels import PROBE_LABEL
+from .record_json import load_json_text
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping

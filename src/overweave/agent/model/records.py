@@ -6,25 +6,11 @@ Records travel as JSON arrays, between hosts and to the tool. Each field has a d
 from __future__ import annotations
 
 import fnmatch
-import json
-import socket
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
-
-from overweave.agent.linux.sockets import get_address_family
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-PROBE_LABEL = "io.overweave.probe"
-"""The label of the containers that a proof starts for a moment."""
-LOCK_PATH = "/run/overweave/lock"
-"""A run that changes a host has this file to itself."""
-ANCHOR_PREFIX = "overweave-anchor-"
-ROUTED_LABEL = "io.overweave.routed"
-"""The label of each host's bridge of a routed network. Its value is the range."""
-SWARM_TASK_LABEL = "com.docker.swarm.task.id"
-"""The label of a container that a swarm created. The swarm replaces it by itself, and an old one that is
-started again would run beside the new one."""
 KINDS = PEERS, NAMES, EGRESS, PORTS, POLICY = "peers", "names", "egress", "ports", "policy"
 """What a user depends on. The name of each check begins with one of these."""
 PLACEMENT, VISITS = "placement", "visits"
@@ -295,131 +281,3 @@ class Target(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.host}:{self.port}" if self.port else self.host
-
-
-class Listing(NamedTuple):
-    """The container endpoints and published ports that a host reports to the other hosts.
-
-    ``serving`` is its `HostHealth.serving`, which monitors of formats 1 and 2 don't send.
-    """
-
-    endpoints: tuple[Endpoint, ...] = ()
-    published: tuple[Published, ...] = ()
-    serving: tuple[str, ...] = ()
-
-    @classmethod
-    def decode(cls, value: Any) -> Listing:
-        """Build a listing from untrusted JSON data. Raises `ValueError`."""
-        is_older = isinstance(value, list) and len(value) == 2
-        endpoints, published, serving = _require_array([*value, []] if is_older else value, 3)
-        return cls(
-            decode_records(Endpoint, endpoints),
-            decode_records(Published, published),
-            _validate_field("serving", (), serving),
-        )
-
-
-class ProbeSettings(NamedTuple):
-    """The settings for one host's rounds of connectivity probes.
-
-    - ``host``: the name of this host.
-    - ``hosts``: all hosts of the fleet, ordered as a ring in which the first follows the last.
-    - ``targets``: the outside targets that containers must reach.
-    - ``accepts``: the inventory's entries that mark problems as intended.
-    """
-
-    host: str = ""
-    hosts: tuple[Host, ...] = ()
-    targets: tuple[Target, ...] = ()
-    accepts: tuple[Accept, ...] = ()
-
-    @classmethod
-    def decode(cls, value: Any) -> ProbeSettings:
-        """Build settings from untrusted JSON data. Raises `ValueError`."""
-        host, hosts, targets, accepts = _require_array(value, 4)
-        return cls(
-            str(host),
-            decode_records(Host, hosts),
-            decode_records(Target, targets),
-            decode_records(Accept, accepts),
-        )
-
-    @property
-    def local_host(self) -> Host:
-        """This host's entry in ``hosts``."""
-        return next(host for host in self.hosts if host.name == self.host)
-
-    @property
-    def other_hosts(self) -> tuple[Host, ...]:
-        """The other hosts, starting after this one in ``hosts`` and wrapping around."""
-        index = self.hosts.index(self.local_host)
-        return self.hosts[index + 1 :] + self.hosts[:index]
-
-
-FIELDS_IN_FORMAT_1: dict[type, int] = {Endpoint: 13, Result: 12}
-"""Monitors of that format write so many fields, and accept no more."""
-R = TypeVar("R", Endpoint, Published, Result, Call, Hop, Route, LookupTrace, Accept, Host, Target)
-
-
-def encode_json_word(value: object) -> str:
-    """Encode a value as JSON without spaces, so that it is one word of a line."""
-    return json.dumps(value, separators=(",", ":")).replace(" ", "\\u0020")
-
-
-def load_json_text(text: str | bytes) -> Any:
-    """Parse JSON. Raises `ValueError`, also if it is nested too deeply."""
-    try:
-        return json.loads(text)
-    except RecursionError:
-        raise ValueError("JSON is nested too deeply") from None
-
-
-def decode_records(kind: type[R], rows: Any) -> tuple[R, ...]:
-    """Validate untrusted JSON rows, and return them as records of this type. Raises `ValueError`."""
-    if not isinstance(rows, list) or len(rows) > MAX_RECORDS:
-        raise ValueError(f"expected at most {MAX_RECORDS} of {kind.__name__}")
-    fields = kind._field_defaults.items()
-    return tuple(
-        kind._make(_validate_field(name, default, value) for (name, default), value in zip(fields, row))
-        for row in (_require_array(_upgrade_format_1_row(kind, row), len(fields)) for row in rows)
-    )
-
-
-def _upgrade_format_1_row(kind: type[R], row: Any) -> Any:
-    """Pad a JSON row from an older monitor (wire format 1) with the defaults of the fields added since."""
-    if isinstance(row, list) and len(row) == FIELDS_IN_FORMAT_1.get(kind):
-        return row + [
-            list(default) if isinstance(default, tuple) else default for default in kind()[len(row) :]
-        ]
-    return row
-
-
-def _require_array(value: Any, length: int) -> list[Any]:
-    if not isinstance(value, list) or len(value) != length:
-        raise ValueError(f"expected an array of {length}")
-    return value
-
-
-def _validate_field(name: str, default: object, value: Any) -> Any:
-    """Return an untrusted JSON value if it has the type of the field's ``default`` and is within limits.
-    Raises `ValueError`."""
-    if isinstance(default, tuple) and isinstance(value, list) and len(value) <= MAX_FIELD_ITEMS:
-        return tuple(_validate_field(name, 0 if name.endswith("ports") else "", item) for item in value)
-    if type(value) is type(default):
-        if isinstance(value, int) and 0 <= value <= 0xFFFF:
-            return value
-        # A socket would take anything but an address for a name, and resolve it.
-        is_text = not value or "address" not in name
-        # A term is a text of the inventory behind a prefix.
-        max_length = 2 * MAX_TEXT_LENGTH if name == "terms" else MAX_TEXT_LENGTH
-        if isinstance(value, str) and len(value) <= max_length and (is_text or is_ip(value)):
-            return value
-    raise ValueError(f"{name} is not valid")
-
-
-def is_ip(text: str) -> bool:
-    try:
-        socket.inet_pton(get_address_family(text), text)
-    except (OSError, ValueError):
-        return False
-    return True

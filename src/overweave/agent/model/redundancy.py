@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from .health import REDUNDANCY, Ailment, is_served_on
+from .host_health import REDUNDANCY, Ailment, is_served_on
 from .members import find_set, list_members
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ import os
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import NamedTuple
 
-from .records import load_json_text
+from .record_json import load_json_text
 from .routed_bgp import BgpConfig, parse_bgp
 from .segments import FIELDS_IN_CONFIG, Segment, SegmentLedger, parse_ledger, parse_segment
 

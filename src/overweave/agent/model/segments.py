@@ -11,7 +11,7 @@ import re
 from ipaddress import IPv4Address, IPv4Network, IPv6Network
 from typing import Any, NamedTuple
 
-from .records import load_json_text
+from .record_json import load_json_text
 
 VNI = 20311
 """The main network's VXLAN identifier."""

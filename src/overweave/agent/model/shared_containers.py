@@ -7,8 +7,8 @@ import re
 import zlib
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .labels import ROUTED_LABEL
 from .placement import ROOT
-from .records import ROUTED_LABEL
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping

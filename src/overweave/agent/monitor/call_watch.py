@@ -14,7 +14,8 @@ from overweave.agent.check.call_verdicts import (
     select_vacant_calls,
 )
 from overweave.agent.check.calls import CallReader
-from overweave.agent.model.records import VACANT_CALL, Call, Listing, Result
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.records import VACANT_CALL, Call, Result
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping

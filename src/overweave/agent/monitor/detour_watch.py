@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from overweave.agent.check.expectations import DeployedPolicy
 from overweave.agent.linux.namespaces import HOST_NAMESPACE
 from overweave.agent.model.addresses import BOOK_SUFFIX
-from overweave.agent.model.health import list_unfinished, name_service
+from overweave.agent.model.health import list_unfinished
+from overweave.agent.model.host_health import name_service
 from overweave.agent.model.placement import STATE_FOLDER
 from overweave.agent.probe.sender import Probe, send_probes
 from overweave.agent.project.addresses.books import read_books
@@ -41,7 +42,8 @@ from .replica_reports import Report, fetch_reports
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-    from overweave.agent.model.records import Host, ProbeSettings
+    from overweave.agent.model.probe_messages import ProbeSettings
+    from overweave.agent.model.records import Host
     from overweave.agent.runtime.fleet_keys import KeyFiles
 
 LOOK_SECONDS = 3

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from overweave.agent.model.health import name_service
+from overweave.agent.model.host_health import name_service
 from overweave.agent.model.members import find_set
 
 if TYPE_CHECKING:

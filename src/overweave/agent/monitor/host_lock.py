@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import fcntl
 
-from overweave.agent.model.records import LOCK_PATH
+from overweave.agent.model.labels import LOCK_PATH
 
 
 def is_locked_for_change() -> bool:

@@ -9,8 +9,8 @@ import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.model.addresses import HOLD_LABEL, OWN_NETWORK_STACKS
-from overweave.agent.model.health import name_service
-from overweave.agent.model.records import ANCHOR_PREFIX, PROBE_LABEL
+from overweave.agent.model.host_health import name_service
+from overweave.agent.model.labels import ANCHOR_PREFIX, PROBE_LABEL
 from overweave.agent.project.base.state import get_label, get_name, is_of_service
 from overweave.agent.runtime.engine import EngineClient, EngineError
 from overweave.agent.runtime.serving import Withdrawals

@@ -17,7 +17,9 @@ from typing import TYPE_CHECKING
 
 from overweave.agent.fleet_socket.exchange import ContainerExchange
 from overweave.agent.model.monitor_config import TEXTFILE, MonitorConfig
-from overweave.agent.model.records import NO_PEER, Host, Listing, ProbeSettings, Result, load_json_text
+from overweave.agent.model.probe_messages import Listing, ProbeSettings
+from overweave.agent.model.record_json import load_json_text
+from overweave.agent.model.records import NO_PEER, Host, Result
 from overweave.agent.runtime.fleet_keys import KeyFiles
 from overweave.agent.runtime.loop import EventLoop
 from overweave.agent.runtime.server import RequestServer

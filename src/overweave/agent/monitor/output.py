@@ -8,7 +8,8 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.records import Result, encode_json_word
+from overweave.agent.model.record_json import encode_json_word
+from overweave.agent.model.records import Result
 
 from .state import (
     HANGS,

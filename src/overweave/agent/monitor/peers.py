@@ -15,14 +15,9 @@ import socket
 import time
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.records import (
-    FIELDS_IN_FORMAT_1,
-    Endpoint,
-    Host,
-    Listing,
-    encode_json_word,
-    load_json_text,
-)
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.record_json import FIELDS_IN_FORMAT_1, encode_json_word, load_json_text
+from overweave.agent.model.records import Endpoint, Host
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence

@@ -8,24 +8,23 @@ import time
 from typing import TYPE_CHECKING
 
 from overweave.agent.check.survey import ENGINE_SECONDS, ContainerSurveyor, Survey
-from overweave.agent.model.health import (
+from overweave.agent.model.health import judge_disks, judge_homeless, judge_project, list_unfinished
+from overweave.agent.model.host_health import (
     NOT_RUNNING,
     UNFINISHED,
     UNHEALTHY,
     Ailment,
     HostHealth,
     is_served_on,
-    judge_disks,
-    judge_homeless,
-    judge_project,
-    judge_visits,
-    list_unfinished,
     name_service,
 )
 from overweave.agent.model.members import find_set
-from overweave.agent.model.placement import STATE_FOLDER, ProjectRecord, describe_damage
-from overweave.agent.model.records import MAX_FIELD_ITEMS, MAX_TEXT_LENGTH, VISITS, Listing, Result
+from overweave.agent.model.placement import STATE_FOLDER, ProjectRecord
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.record_format import describe_damage
+from overweave.agent.model.records import MAX_FIELD_ITEMS, MAX_TEXT_LENGTH, VISITS, Result
 from overweave.agent.model.redundancy import judge_redundancy, list_group_hosts, list_redundant_groups
+from overweave.agent.model.visit_health import judge_visits
 from overweave.agent.model.visits import YOUNG_SECONDS, Visit
 from overweave.agent.project.base.state import read_records
 from overweave.agent.project.health.observer import HealthObserver

@@ -17,7 +17,7 @@ import time
 from typing import TYPE_CHECKING, Dict
 
 from overweave.agent.linux.sockets import get_address_family
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 
 from .detours import CHANGING, SERVING, SICK
 from .peers import MAX_LISTING_BYTES, compute_mac

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 
 from overweave.agent.check.grace import GRACE_SECONDS
 from overweave.agent.check.rounds import RoundRunner
+from overweave.agent.model.labels import ANCHOR_PREFIX
+from overweave.agent.model.probe_messages import Listing, ProbeSettings
 from overweave.agent.model.records import (
     AGENT_ERROR,
-    ANCHOR_PREFIX,
     FAILED,
     MAX_TEXT_LENGTH,
     NO_ENGINE,
@@ -17,8 +18,6 @@ from overweave.agent.model.records import (
     SUSPECT,
     VISITS,
     Host,
-    Listing,
-    ProbeSettings,
     Result,
 )
 from overweave.agent.routed.errors import read_errors

@@ -6,7 +6,8 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.check.grace import get_result_key
-from overweave.agent.model.health import PROJECT_CHECKS
+from overweave.agent.model.host_health import PROJECT_CHECKS
+from overweave.agent.model.record_json import decode_records
 from overweave.agent.model.records import (
     FAILED,
     FORBIDDEN,
@@ -20,7 +21,6 @@ from overweave.agent.model.records import (
     STATES,
     SUSPECT,
     Result,
-    decode_records,
 )
 
 from .sites import SiteFigure, list_site_samples

@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 from overweave.agent.check.survey import Survey
-from overweave.agent.model.records import Listing
+from overweave.agent.model.probe_messages import Listing
 from overweave.agent.runtime.engine import EngineError
 
 if TYPE_CHECKING:

@@ -11,7 +11,8 @@ import time
 from typing import ClassVar
 
 from overweave.agent.linux.commands import run_command
-from overweave.agent.model.records import Listing, ProbeSettings, load_json_text
+from overweave.agent.model.probe_messages import Listing, ProbeSettings
+from overweave.agent.model.record_json import load_json_text
 from overweave.agent.runtime.requests import serve_requests
 
 from .main import STATE_FILE

@@ -10,14 +10,12 @@ import os
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.model.addresses import AddressSurvey
-from overweave.agent.model.health import HostHealth
+from overweave.agent.model.drain_mark import Drain
+from overweave.agent.model.host_health import HostHealth
+from overweave.agent.model.mount_paths import locate_mount
 from overweave.agent.model.needs import HostImage, Inputs, Needs, Ports
-from overweave.agent.model.placement import (
-    Drain,
-    ProjectRecord,
-    ServiceContainer,
-    locate_mount,
-)
+from overweave.agent.model.placement import ProjectRecord
+from overweave.agent.model.service_container import ServiceContainer
 from overweave.agent.model.visits import VisitOrder
 from overweave.agent.project.addresses.requests import list_addressed_projects, survey_addresses
 from overweave.agent.project.base.host_project import ENVIRONMENT, HostProject
@@ -39,9 +37,7 @@ from overweave.agent.project.containers.ports import (
     list_missing_addresses,
 )
 from overweave.agent.project.data.adopted_mounts import WantedMounts, adopt_mounts
-from overweave.agent.project.data.places import (
-    DataReport,
-)
+from overweave.agent.project.data.contents import DataReport
 from overweave.agent.project.data.reports import WantedData, inspect_all_data, observe_own_data
 from overweave.agent.project.health.fillers import name_filling_volume
 from overweave.agent.project.health.observer import HealthObserver

@@ -9,7 +9,7 @@ import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.model.policy import build_container_terms
-from overweave.agent.model.records import is_ip, load_json_text
+from overweave.agent.model.record_json import is_ip, load_json_text
 from overweave.agent.runtime.engine import EngineClient, EngineError
 from overweave.agent.runtime.serving import Withdrawals, parse_signal
 

@@ -15,8 +15,8 @@ from overweave.agent.linux.netlink import NESTED, change_nftables, pack_attribut
 from overweave.agent.model.routed_config import DNS_PORT, MARK, NAMES_TABLE, RoutedConfig
 
 from .dns_server import AAAA, PTR, A
-from .guard import format_nft_chain, render_replace_table
 from .names import MAX_HOST_NAME_BYTES
+from .nft_text import format_nft_chain, render_replace_table
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator

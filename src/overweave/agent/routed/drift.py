@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from overweave.agent.linux.commands import run_command
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 
 IP_BATCH, BRIDGE_BATCH = ("ip", "-force", "-batch", "-"), ("bridge", "-force", "-batch", "-")
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable

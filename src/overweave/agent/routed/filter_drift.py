@@ -19,19 +19,16 @@ from overweave.agent.model.routed_config import (
 
 from .drift import Drift, read_command_output
 from .errors import RUN_FOLDER
+from .firewall_accepts import IPTABLES_CHAIN, build_firewalld_sources, build_iptables_accepts
 from .guard import (
     ALLOW_PRIORITY,
     BLOCK_PRIORITY,
-    IPTABLES_CHAIN,
     PUBLISHED_PORT_RULES,
-    build_firewalld_sources,
-    build_iptables_accepts,
     build_xfrm_policies,
     list_local_subnets,
-    render_delete_policy_tables,
-    render_delete_table,
     render_guard_table,
 )
+from .nft_text import render_delete_policy_tables, render_delete_table
 from .run_files import read_run_file, save_run_file
 
 if TYPE_CHECKING:

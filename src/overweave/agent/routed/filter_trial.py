@@ -26,7 +26,7 @@ from overweave.agent.model.policy import (
     Ports,
     Rule,
 )
-from overweave.agent.model.records import encode_json_word
+from overweave.agent.model.record_json import encode_json_word
 from overweave.agent.model.routed_bgp import BgpConfig, Router, Uplink
 from overweave.agent.model.routed_config import PREFIX6, RoutedConfig, RoutedMember
 from overweave.agent.runtime.cache import is_deployed, read_cached, write_cached
@@ -34,7 +34,8 @@ from overweave.agent.runtime.protocol import report
 
 from .dns_diversion import install_divert_table
 from .dns_redirect import install_redirect
-from .guard import IPTABLES_CHAIN, build_iptables_accepts, render_guard_table
+from .firewall_accepts import IPTABLES_CHAIN, build_iptables_accepts
+from .guard import render_guard_table
 from .names import RoutedContainer
 from .policy_tables import render_policy_tables
 

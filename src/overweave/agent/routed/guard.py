@@ -13,26 +13,25 @@ from __future__ import annotations
 from ipaddress import ip_network
 from typing import TYPE_CHECKING, NamedTuple
 
-from overweave.agent.model.routed_bgp import BgpMatches, build_bgp_matches, filter_same_family
+from overweave.agent.model.routed_bgp import BgpMatches, build_bgp_matches
 from overweave.agent.model.routed_config import (
     BRIDGE,
     FLANNEL,
     GUARD_TABLE,
     MARK,
-    POLICY_TABLE,
     VXLAN,
     RoutedConfig,
 )
 from overweave.agent.model.segments import VNI
 
+from .nft_text import format_any_of, format_interfaces, format_nft_chain, render_replace_table
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
+
 ALLOW_PRIORITY, BLOCK_PRIORITY = VNI, VNI + 1
 """Priorities of the IPsec policies, by which they are found again."""
-IPTABLES_CHAIN = "overweave-routed"
-"""Our chain of iptables. Comments can't mark our rules: a kernel may lack their module, and nft 1.1.7 lists
-them in a form that it can't load."""
 FROM_OUTSIDE = f'iifname != {{ "lo", "{BRIDGE}" }}'
 TRACKED = "ct state established,related"
 OWN_INTERFACES = '"ow-*"'
@@ -325,38 +324,6 @@ class _FlannelGuard(_Guard):
         yield f"{to_other_slices} fib saddr type local snat ip to {self._ipv4.gateway}"
 
 
-def format_any_of(values: Iterable[object]) -> str:
-    """Format the right side of a match: a single value as it is, and several as a set."""
-    texts = list(map(str, values))
-    return texts[0] if len(texts) == 1 else f"{{ {', '.join(texts)} }}"
-
-
-def format_interfaces(names: Iterable[str]) -> str:
-    return format_any_of(f'"{name}"' for name in names)
-
-
-def format_nft_chain(name: str, rules: Iterable[str], type_and_hook: str = "") -> str:
-    """Render a chain without its empty rules. ``type_and_hook`` is the type, hook and priority of a base
-    chain."""
-    head = [f"type {type_and_hook};"] if type_and_hook else []
-    return "\n".join((f"chain {name} {{", *head, *filter(None, rules), "}"))
-
-
-def render_replace_table(name: str, parts: list[str]) -> str:
-    """Return the nft commands that replace a table in one transaction, so that no packet meets half of a
-    table."""
-    return "\n".join((render_delete_table(name), f"table inet {name} {{", *parts, "}\n"))
-
-
-def render_delete_table(name: str, family: str = "inet") -> str:
-    """Return the nft commands that delete a table, whether or not it exists."""
-    return f"add table {family} {name}\ndelete table {family} {name}\n"
-
-
-def render_delete_policy_tables() -> str:
-    return render_delete_table(POLICY_TABLE) + render_delete_table(POLICY_TABLE, "bridge")
-
-
 def build_xfrm_policies(config: RoutedConfig) -> dict[str, str]:
     """Return the action of each wanted IPsec policy, by its selector. Those that allow come first."""
     allow, block = f"action allow priority {ALLOW_PRIORITY}", f"action block priority {BLOCK_PRIORITY}"
@@ -370,33 +337,3 @@ def build_xfrm_policies(config: RoutedConfig) -> dict[str, str]:
     for anywhere, guarded in from_anywhere:
         actions[f"src {anywhere} dst {guarded} dir fwd"] = block
     return actions
-
-
-def build_iptables_accepts(config: RoutedConfig, family_index: int) -> list[str]:
-    """Return the ACCEPT rules of `IPTABLES_CHAIN` for IPv4 (index 0) or IPv6 (1), as `-S` prints them.
-
-    They are needed because no table of ours can overrule the DROP policy that an engine gives to FORWARD.
-    """
-    bridges = (segment.bridge for segment in config.segments if segment.ranges[family_index:])
-    bridged = [f"{IPTABLES_CHAIN} -i {bridge} -o {bridge} -j ACCEPT" for bridge in bridges]
-    if not config.ranges[family_index:]:
-        return bridged
-    network_range, guarded = config.ranges[family_index], config.guarded_ranges[family_index]
-    sources = dict.fromkeys(
-        (network_range, *filter_same_family(config.bgp.admitted if config.bgp else (), network_range))
-    )
-    senders = ("" if source.endswith("/0") else f"-s {source} " for source in sources)
-    return [f"{IPTABLES_CHAIN} {sender}-d {guarded} -j ACCEPT" for sender in senders] + bridged
-
-
-def build_firewalld_sources(config: RoutedConfig | None) -> dict[str, tuple[str, ...]]:
-    """Return the source ranges that each firewalld zone should have.
-
-    - "trusted" gets all networks' ranges, except with flannel, where that is the administrator's decision.
-    - "docker" gets this host's container subnets if BGP is configured, since firewalld forwards from
-      anywhere into that zone. Trusting the allowed outside networks instead would open the host itself to
-      them.
-    """
-    announced = config.slices(config.number) if config and config.bgp else ()
-    trusted = config.all_ranges if config and config.mode != FLANNEL else ()
-    return {"trusted": trusted, "docker": tuple(map(str, announced))}

@@ -33,8 +33,8 @@ from .errors import (
     on_errors_changed,
     report_error,
 )
+from .firewall_accepts import IPTABLES_CHAIN
 from .forwarding import SETTINGS_GROUPS, SETTINGS_MESSAGES, turns_forwarding_off
-from .guard import IPTABLES_CHAIN
 from .run_files import retry_saves, save_run_file
 
 if TYPE_CHECKING:

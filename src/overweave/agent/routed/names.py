@@ -7,7 +7,7 @@ import re
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from typing import TYPE_CHECKING, NamedTuple
 
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 
 from .dns_server import AAAA, MX, PTR, A, DnsQuestion, Record, encode_name, is_single_label
 

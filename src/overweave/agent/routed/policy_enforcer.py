@@ -17,7 +17,7 @@ from overweave.agent.runtime.resolv_conf import read_host_name_servers
 from overweave.agent.runtime.service import Waker
 
 from .errors import RUN_FOLDER, clear_error, explain_nft_crash, report_error
-from .guard import render_delete_policy_tables
+from .nft_text import render_delete_policy_tables
 from .policy_tables import render_policy_tables
 from .run_files import read_run_file, save_run_file
 

@@ -32,7 +32,7 @@ from overweave.agent.model.policy import (
 )
 from overweave.agent.model.routed_config import BRIDGE, POLICY_TABLE
 
-from .guard import format_any_of, format_interfaces, format_nft_chain
+from .nft_text import format_any_of, format_interfaces, format_nft_chain
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

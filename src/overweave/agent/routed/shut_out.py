@@ -18,7 +18,8 @@ from overweave.agent.model.placement import STATE_FOLDER
 from overweave.agent.model.routed_config import SHUT_OUT_TABLE, RoutedConfig
 
 from .errors import RUN_FOLDER, clear_error, report_error
-from .guard import list_local_subnets, render_delete_table
+from .guard import list_local_subnets
+from .nft_text import render_delete_table
 from .run_files import read_run_file, save_run_file
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ import socket
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.linux.commands import run_command
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable

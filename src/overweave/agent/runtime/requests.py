@@ -9,7 +9,7 @@ from __future__ import annotations
 import signal
 import sys
 
-from overweave.agent.model.records import encode_json_word, load_json_text
+from overweave.agent.model.record_json import encode_json_word, load_json_text
 
 from .protocol import report
 

@@ -8,7 +8,7 @@ from functools import lru_cache
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, NamedTuple
 
-from overweave.agent.model.records import is_ip, load_json_text
+from overweave.agent.model.record_json import is_ip, load_json_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

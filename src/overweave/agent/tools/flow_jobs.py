@@ -10,7 +10,7 @@ import os
 import threading
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 from overweave.agent.runtime.engine import EngineClient, EngineError
 from overweave.agent.runtime.protocol import report
 from overweave.agent.runtime.requests import serve_requests

@@ -7,7 +7,7 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 from typing import Any
 
-from overweave.agent.model.records import ROUTED_LABEL
+from overweave.agent.model.labels import ROUTED_LABEL
 from overweave.agent.model.routed_config import BRIDGE, FLANNEL, TUNNEL, VXLAN, RoutedConfig
 from overweave.agent.model.segments import Segment
 from overweave.core.declared_networks import (

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
 
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 from overweave.agent.model.routed_config import GUARD_TABLE, NAMES_TABLE, POLICY_TABLE
 from overweave.agent.routed import filter_trial as trials
 from overweave.agent.routed.errors import NFT_CRASH, NFT_CRASH_CAUSE, NFT_CRASH_FIX

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import cached_property
 
-from overweave.agent.model.records import SWARM_TASK_LABEL
+from overweave.agent.model.labels import SWARM_TASK_LABEL
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ANCHOR_LABEL

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from overweave.agent.model.records import SWARM_TASK_LABEL
+from overweave.agent.model.labels import SWARM_TASK_LABEL
 from overweave.core.errors import Refused
 from overweave.core.findings import findings_to_refusals
 from overweave.core.grouping import group_by_key

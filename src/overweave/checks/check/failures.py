@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from overweave.agent.check.measurements import DISCARD_PORT
-from overweave.agent.model.health import LOST_DATA, WRITERS
+from overweave.agent.model.host_health import LOST_DATA, WRITERS
 from overweave.agent.model.records import (
     CONNTRACK_FULL,
     EGRESS,

@@ -8,9 +8,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from functools import cached_property
 
+from overweave.agent.model.labels import ANCHOR_PREFIX
 from overweave.agent.model.records import (
     ACCEPTED,
-    ANCHOR_PREFIX,
     CONNTRACK_FULL,
     FAILED,
     FORBIDDEN,

@@ -7,7 +7,7 @@ from functools import cache
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Any, TypeVar, cast, get_args, get_origin, get_type_hints, is_typeddict
 
-from overweave.agent.model import records
+from overweave.agent.model import record_json
 
 Answer = TypeVar("Answer")
 Decoder = Callable[[Any], Any]
@@ -56,8 +56,8 @@ def _build_generic_decoder(kind: Any) -> Decoder:
     origin = get_origin(kind)
     first, *others = get_args(kind)
     if origin is list or others == [...]:
-        if first in records.R.__constraints__:
-            return lambda value: origin(records.decode_records(first, value))
+        if first in record_json.R.__constraints__:
+            return lambda value: origin(record_json.decode_records(first, value))
         decode_item = _build_decoder(first)
         return lambda value: origin(map(decode_item, _require(value, list)))
     parts = [_build_decoder(part) for part in get_args(kind)]

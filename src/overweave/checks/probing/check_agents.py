@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, ClassVar, Concatenate, Generic, ParamSpec, Protocol, TypeVar
 
 from overweave.agent.check.requests import CheckRequests
-from overweave.agent.model.records import encode_json_word, load_json_text
+from overweave.agent.model.record_json import encode_json_word, load_json_text
 from overweave.core.parallel import start_in_background
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Reader

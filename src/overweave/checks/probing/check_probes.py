@@ -6,17 +6,8 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import field
 
 from overweave.agent.check.requests import CheckRequests
-from overweave.agent.model.records import (
-    FAILED,
-    KINDS,
-    SUSPECT,
-    Call,
-    Endpoint,
-    Listing,
-    ProbeSettings,
-    Published,
-    Result,
-)
+from overweave.agent.model.probe_messages import Listing, ProbeSettings
+from overweave.agent.model.records import FAILED, KINDS, SUSPECT, Call, Endpoint, Published, Result
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Activity

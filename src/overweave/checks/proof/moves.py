@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from overweave.agent.model.records import ROUTED_LABEL
+from overweave.agent.model.labels import ROUTED_LABEL
 from overweave.core.errors import OverweaveError
 from overweave.core.grouping import group_by_key
 from overweave.remote.steps import Plan, RemoveNetwork, abbreviate_names

@@ -9,7 +9,7 @@ from ipaddress import IPv4Address
 from secrets import token_hex
 from typing import Any
 
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.core.errors import EngineError, OverweaveError
 from overweave.core.model import OWN_LOG_CONFIG
 from overweave.core.names import make_container_name

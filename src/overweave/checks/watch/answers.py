@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 from overweave.agent.monitor.state import HANGS, STALE_SECONDS, STARTING, STOPPED, MonitorState
 from overweave.agent.monitor.watch import MAX_JOURNAL_LINES
 from overweave.core.printable import to_safe_line

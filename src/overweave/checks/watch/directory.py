@@ -6,7 +6,7 @@ from __future__ import annotations
 import threading
 import time
 
-from overweave.agent.model.records import ProbeSettings
+from overweave.agent.model.probe_messages import ProbeSettings
 from overweave.core.errors import OverweaveError
 from overweave.core.model import Fleet
 from overweave.fleet.interface.lookup import with_backend

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Concatenate, ParamSpec, TypeVar
 
 from overweave.agent.check.grace import GRACE_SECONDS
-from overweave.agent.model.records import Listing, ProbeSettings
+from overweave.agent.model.probe_messages import Listing, ProbeSettings
 from overweave.agent.monitor.rounds import RETRY_SECONDS
 from overweave.agent.monitor.watch import WatchRequestHandler
 from overweave.checks.probing.check_agents import AgentClient, NoAnswer

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from overweave.agent.model.records import ANCHOR_PREFIX
+from overweave.agent.model.labels import ANCHOR_PREFIX
 from overweave.backends.swarm.steps.swarm_network import EndReservation, ReserveAddresses
 from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.core.grouping import group_by_key

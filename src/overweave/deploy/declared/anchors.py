@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
-from overweave.agent.model.records import ANCHOR_PREFIX
+from overweave.agent.model.labels import ANCHOR_PREFIX
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.model import ANCHOR_LABEL

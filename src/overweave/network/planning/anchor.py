@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from overweave.agent.model.records import ANCHOR_PREFIX
+from overweave.agent.model.labels import ANCHOR_PREFIX
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.model import (
     ANCHOR_LABEL,

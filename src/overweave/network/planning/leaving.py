@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from overweave.agent.model.addresses import HOLD_LABEL
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, Refused
 from overweave.core.model import ANCHOR_LABEL, OWN_LABELS
 from overweave.fleet.session import Session

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.core.ip import IPV6_HEADER_EXTRA, is_ipv6
 from overweave.core.model import MTU_OPTION, VNIS_OPTION, WIREGUARD_OVERHEAD, Fleet
 from overweave.fleet.interface.lookup import backend_of, find_data_path

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from overweave.agent.check.measurements import DISCARD_PORT
-from overweave.agent.model.records import Host, ProbeSettings
+from overweave.agent.model.probe_messages import ProbeSettings
+from overweave.agent.model.records import Host
 from overweave.core.ip import is_ipv6
 from overweave.fleet.interface.lookup import backend_of
 from overweave.network.underlay.addresses import choose_underlay_addresses

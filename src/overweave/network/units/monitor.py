@@ -11,7 +11,9 @@ from dataclasses import replace
 from typing import TypeVar
 
 from overweave.agent.model.monitor_config import TEXTFILE, MonitorConfig
-from overweave.agent.model.records import Host, ProbeSettings, encode_json_word
+from overweave.agent.model.probe_messages import ProbeSettings
+from overweave.agent.model.record_json import encode_json_word
+from overweave.agent.model.records import Host
 from overweave.core.command import Secret
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, Severity

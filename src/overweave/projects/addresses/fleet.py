@@ -7,7 +7,8 @@ from functools import cached_property
 from typing import NamedTuple
 
 from overweave.agent.model.addresses import AddressSurvey, Book, Endpoint, HostNetwork, merge_books
-from overweave.agent.model.placement import Placement, make_empty_record
+from overweave.agent.model.placement import Placement
+from overweave.agent.model.record_format import make_empty_record
 from overweave.remote.facts.installed.projects import merge_placements
 
 

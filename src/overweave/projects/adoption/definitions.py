@@ -13,7 +13,8 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from overweave.agent.model.placement import ProjectRecord, get_relocated_paths, is_within, locate_mount
+from overweave.agent.model.mount_paths import get_relocated_paths, is_within, locate_mount
+from overweave.agent.model.placement import ProjectRecord
 from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.agent.model.shipping import CONTROL_MODE
 from overweave.agent.project.adoption.requests import FoundContainer

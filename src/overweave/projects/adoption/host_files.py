@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from overweave.agent.model.placement import ROOT, is_within
+from overweave.agent.model.mount_paths import is_within
+from overweave.agent.model.placement import ROOT
 from overweave.agent.project.adoption.requests import HostFile, inspect_containers, read_host_files
 from overweave.agent.project.base.state import LABEL
 from overweave.core.errors import FleetError, Refused, UsageError

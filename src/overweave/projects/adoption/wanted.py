@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from overweave.agent.model.data_keys import parse_key
-from overweave.agent.model.placement import locate_mount
+from overweave.agent.model.mount_paths import locate_mount
 from overweave.agent.model.shapes import Attachment, Mount, Shape, format_port, shorten_image_name
 from overweave.inventory.compose.normalize import index_settings, is_true, merge_values
 from overweave.inventory.compose.ports import split_port_entry

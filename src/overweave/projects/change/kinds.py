@@ -6,8 +6,8 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from overweave.agent.model.health import name_service
-from overweave.agent.model.placement import Drain
+from overweave.agent.model.drain_mark import Drain
+from overweave.agent.model.host_health import name_service
 from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN, UP, compare_versions
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import Refused, UsageError

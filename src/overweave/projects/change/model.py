@@ -7,7 +7,7 @@ from dataclasses import field
 from enum import Enum, auto
 from typing import NamedTuple
 
-from overweave.agent.model.placement import Drain
+from overweave.agent.model.drain_mark import Drain
 from overweave.core.compose import ComposeSource
 from overweave.core.frozen import frozen
 from overweave.projects.hosts.placement import Wishes

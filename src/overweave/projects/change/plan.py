@@ -9,7 +9,7 @@ from dataclasses import field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.health import name_service
+from overweave.agent.model.host_health import name_service
 from overweave.core.errors import Refused, collect_refusals, raise_refusals
 from overweave.core.findings import Severity, findings_to_refusals
 from overweave.core.frozen import frozen

@@ -8,7 +8,8 @@ import os
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
 
-from overweave.agent.model.placement import get_relocated_paths, make_empty_record
+from overweave.agent.model.mount_paths import get_relocated_paths
+from overweave.agent.model.record_format import make_empty_record
 from overweave.agent.model.releases import collect_image_contents, make_release_tag
 from overweave.agent.model.shipping import DATABASE, READ_ONLY, WRITABLE, WRITE
 from overweave.agent.project.data.adopted_mounts import WantedMounts

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 
 from overweave.agent.model.data_keys import describe_data
-from overweave.agent.model.health import name_service
+from overweave.agent.model.host_health import name_service
 from overweave.agent.project.data.room import RoomSurvey, survey_room
 from overweave.core.errors import raise_refusals
 from overweave.fleet.session import Session

@@ -7,7 +7,7 @@ from itertools import pairwise
 from shlex import quote
 
 from overweave.agent.model.engine_needs import advise_on_full_disk, advise_on_read_only_disk
-from overweave.agent.model.health import (
+from overweave.agent.model.host_health import (
     COVERED_DATA,
     CRASHING,
     DISK,

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from overweave.agent.model.comparison import DATA, LIMIT, NETWORK, RESTART, Difference
-from overweave.agent.model.health import UNPINNED, Ailment
+from overweave.agent.model.host_health import UNPINNED, Ailment
 from overweave.core.findings import Finding, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line

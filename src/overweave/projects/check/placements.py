@@ -6,7 +6,7 @@ from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.health import REDUNDANCY
+from overweave.agent.model.host_health import REDUNDANCY
 from overweave.agent.model.placement import (
     STATE_FOLDER,
 )

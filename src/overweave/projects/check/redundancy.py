@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from shlex import quote
 
-from overweave.agent.model.health import TOGETHER
+from overweave.agent.model.host_health import TOGETHER
 from overweave.agent.model.placement import Placement
 from overweave.agent.model.redundancy import (
     describe_crowding,

@@ -7,18 +7,10 @@ from collections.abc import Collection, Container, Iterator, Mapping
 from dataclasses import replace
 from shlex import quote
 
-from overweave.agent.model.health import (
-    HELD,
-    NOT_RUNNING,
-    UNFINISHED,
-    UNPINNED,
-    Ailment,
-    judge_disks,
-    judge_homeless,
-    judge_project,
-    list_unfinished,
-)
-from overweave.agent.model.placement import Placement, advise_on_damage, describe_damage
+from overweave.agent.model.health import judge_disks, judge_homeless, judge_project, list_unfinished
+from overweave.agent.model.host_health import HELD, NOT_RUNNING, UNFINISHED, UNPINNED, Ailment
+from overweave.agent.model.placement import Placement
+from overweave.agent.model.record_format import advise_on_damage, describe_damage
 from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN
 from overweave.checks.check.verdict import apply_accept_rules
 from overweave.checks.gather import gather_facts

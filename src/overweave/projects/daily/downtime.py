@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from overweave.agent.model.drain_mark import Drain, list_rebooting
 from overweave.agent.model.members import list_members
-from overweave.agent.model.placement import Drain, list_rebooting
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.fleet.session import Session

@@ -6,7 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from overweave.agent.model.placement import ROOT, is_within
+from overweave.agent.model.mount_paths import is_within
+from overweave.agent.model.placement import ROOT
 from overweave.agent.project.leaving.handover import Handover, hand_over_data
 from overweave.agent.project.leaving.remains import Remains, survey_remains
 from overweave.agent.project.leaving.removal import forget_project, remove_own_files, remove_project_folder

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from shlex import quote
 from typing import NamedTuple
 
-from overweave.agent.model.placement import ServiceContainer
+from overweave.agent.model.service_container import ServiceContainer
 from overweave.agent.project.files.staged_files import Staging
 from overweave.agent.project.one_offs.requests import find_release_image, list_one_offs
 from overweave.core.errors import Refused

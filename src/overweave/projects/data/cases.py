@@ -10,15 +10,8 @@ from overweave.agent.model.data_keys import (
     make_anonymous_key,
     parse_key,
 )
-from overweave.agent.model.placement import (
-    ARRIVED,
-    PARTIAL,
-    UNCHECKED,
-    UNTOUCHED,
-    is_anonymous,
-    is_host_path,
-    is_within,
-)
+from overweave.agent.model.mount_paths import is_anonymous, is_host_path, is_within
+from overweave.agent.model.placement import ARRIVED, PARTIAL, UNCHECKED, UNTOUCHED
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.projects.reading.model import Bundle, Storage

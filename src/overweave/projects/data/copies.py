@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from enum import Enum, auto
 from typing import NamedTuple
 
-from overweave.agent.model.health import COVERED_DATA
+from overweave.agent.model.host_health import COVERED_DATA
 from overweave.agent.model.placement import LEFT, PARTIAL, TOUCHED, DataPlace
 from overweave.core.wording import format_time
 from overweave.projects.survey.facts import DataState, States

@@ -7,7 +7,8 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import make_volume_key, parse_key
-from overweave.agent.model.placement import ARRIVED, PARTIAL, DataPlace, is_host_path
+from overweave.agent.model.mount_paths import is_host_path
+from overweave.agent.model.placement import ARRIVED, PARTIAL, DataPlace
 from overweave.agent.project.data.copies import list_copies
 from overweave.agent.project.data.rescues import RescueReport, list_rescues
 from overweave.core.errors import Refused, UsageError

@@ -8,17 +8,8 @@ from copy import deepcopy
 from overweave.agent.model.data_keys import (
     parse_key,
 )
-from overweave.agent.model.placement import (
-    ARRIVED,
-    LEFT,
-    OWN,
-    TOUCHED,
-    UNTOUCHED,
-    DataPlace,
-    Placement,
-    is_anonymous,
-    is_host_path,
-)
+from overweave.agent.model.mount_paths import is_anonymous, is_host_path
+from overweave.agent.model.placement import ARRIVED, LEFT, OWN, TOUCHED, UNTOUCHED, DataPlace, Placement
 from overweave.projects.reading.model import Storage
 from overweave.projects.survey.facts import HostState, States, find_placement
 

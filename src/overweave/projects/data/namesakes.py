@@ -8,7 +8,7 @@ from overweave.agent.model.data_keys import (
     PATH,
     parse_key,
 )
-from overweave.agent.model.placement import is_host_path
+from overweave.agent.model.mount_paths import is_host_path
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.facts import States, find_placement
 

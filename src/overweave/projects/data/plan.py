@@ -8,7 +8,8 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import describe_data
-from overweave.agent.model.placement import LEFT, is_anonymous, make_volume_name
+from overweave.agent.model.mount_paths import is_anonymous, make_volume_name
+from overweave.agent.model.placement import LEFT
 from overweave.core.errors import Refused, raise_refusals
 from overweave.projects.reading.model import Bundle, Storage
 from overweave.projects.survey.facts import States

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.agent.model.data_keys import describe_data
-from overweave.agent.model.placement import ARRIVED, is_host_path
+from overweave.agent.model.mount_paths import is_host_path
+from overweave.agent.model.placement import ARRIVED
 from overweave.core.errors import Refused
 from overweave.core.wording import format_time
 from overweave.projects.survey.facts import States, find_placement

@@ -13,7 +13,8 @@ from overweave.agent.model.data_keys import (
     describe_data,
     parse_key,
 )
-from overweave.agent.model.placement import OWN, Placement, RecordFields, is_anonymous
+from overweave.agent.model.mount_paths import is_anonymous
+from overweave.agent.model.placement import OWN, Placement, RecordFields
 from overweave.agent.project.base.frames import ANSWER, NEED
 from overweave.agent.project.base.records import update_record
 from overweave.agent.project.data.copies import remove_copy

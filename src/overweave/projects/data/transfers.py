@@ -7,8 +7,8 @@ from shlex import quote
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import describe_data
-from overweave.agent.model.health import name_service
-from overweave.agent.model.placement import is_within
+from overweave.agent.model.host_health import name_service
+from overweave.agent.model.mount_paths import is_within
 from overweave.agent.project.data.requests import MoveSurvey
 from overweave.agent.project.data.sharing import Sharer
 from overweave.agent.project.data.sync import FIRST_TO_NEGOTIATE, MIN_VERSION

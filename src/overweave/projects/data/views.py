@@ -9,7 +9,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import PATH, make_anonymous_key, make_path_key, parse_key
-from overweave.agent.model.placement import is_anonymous, is_within
+from overweave.agent.model.mount_paths import is_anonymous, is_within
 from overweave.projects.images.needs import list_needs
 from overweave.projects.images.running import find_source
 from overweave.projects.reading.model import Bundle

@@ -9,7 +9,7 @@ from shlex import quote
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import parse_key
-from overweave.agent.model.health import COVERED_DATA
+from overweave.agent.model.host_health import COVERED_DATA
 
 from .cases import Case
 from .choices import Choices

@@ -6,7 +6,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import field
 
-from overweave.agent.model.placement import Drain, Placement, list_rebooting
+from overweave.agent.model.drain_mark import Drain, list_rebooting
+from overweave.agent.model.placement import Placement
 from overweave.agent.model.releases import DRAIN, UNDRAIN, History
 from overweave.agent.project.base.records import mark_host
 from overweave.agent.project.base.state import STOPPED

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from overweave.agent.model.members import find_set
-from overweave.agent.model.placement import is_host_path
+from overweave.agent.model.mount_paths import is_host_path
 from overweave.core.compose import ServiceGroup
 from overweave.projects.data.memory import recall_places
 from overweave.projects.reading.model import JOB_CONDITION, Bundle

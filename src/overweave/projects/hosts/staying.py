@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from overweave.agent.model.health import name_service
+from overweave.agent.model.host_health import name_service
 from overweave.agent.model.members import find_set, list_members
 from overweave.agent.model.needs import ANY_ADDRESS, Ports
 from overweave.agent.model.placement import Placement

@@ -11,7 +11,7 @@ import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from overweave.agent.model.placement import is_within
+from overweave.agent.model.mount_paths import is_within
 from overweave.core.errors import Refused
 from overweave.core.wording import join_first_items
 from overweave.projects.reading.builds import GIT_DATA

@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import field
 
 from overweave.agent.model.members import list_members
-from overweave.agent.model.placement import Placement, ServiceContainer
+from overweave.agent.model.placement import Placement
+from overweave.agent.model.service_container import ServiceContainer
 from overweave.core.frozen import frozen
 from overweave.projects.steps.members import AwaitMembers, Member, describe_members
 from overweave.projects.survey.facts import HostState, States, find_placement

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from overweave.agent.model.comparison import DATA, DEAD, LIMIT, NETWORK, RESTART, Difference
-from overweave.agent.model.placement import ServiceContainer
+from overweave.agent.model.service_container import ServiceContainer
 from overweave.core.printable import to_safe_line
 from overweave.projects.survey.facts import HostState, States
 

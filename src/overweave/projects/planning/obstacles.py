@@ -11,8 +11,8 @@ from overweave.agent.model.data_keys import (
     make_path_key,
     make_volume_key,
 )
+from overweave.agent.model.mount_paths import is_host_path, is_within
 from overweave.agent.model.needs import Holder, Needs, Ports
-from overweave.agent.model.placement import is_host_path, is_within
 from overweave.core.declared_networks import PREDEFINED_NETWORKS
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, warning

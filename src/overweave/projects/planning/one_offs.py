@@ -13,7 +13,8 @@ from dataclasses import field, replace
 from shlex import quote
 
 from overweave.agent.model.data_keys import parse_key
-from overweave.agent.model.placement import OWN, Placement, is_anonymous, locate_mount
+from overweave.agent.model.mount_paths import is_anonymous, locate_mount
+from overweave.agent.model.placement import OWN, Placement
 from overweave.agent.model.releases import make_release_tag
 from overweave.agent.project.files.staged_files import StagedMount, Staging, locate_staging
 from overweave.agent.project.one_offs.lent_tags import LentTag

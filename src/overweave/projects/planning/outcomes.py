@@ -7,7 +7,8 @@ from shlex import quote
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import describe_path
-from overweave.agent.model.placement import ADOPTED_SETTINGS, Deployment, is_within
+from overweave.agent.model.mount_paths import is_within
+from overweave.agent.model.placement import ADOPTED_SETTINGS, Deployment
 from overweave.agent.model.shipping import (
     CONTROL,
     HOLD,

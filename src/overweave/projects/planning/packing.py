@@ -12,7 +12,8 @@ from functools import cached_property
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import PATH, parse_key
-from overweave.agent.model.placement import ProjectRecord, locate_mount
+from overweave.agent.model.mount_paths import locate_mount
+from overweave.agent.model.placement import ProjectRecord
 from overweave.agent.model.shipping import list_scopes
 from overweave.core.frozen import frozen
 from overweave.projects.reading.model import Bundle

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from overweave.agent.model.placement import is_within
+from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.redundancy import describe_crowding, find_crowded_hosts
 from overweave.projects.hosts.doubling import describe_doubling
 from overweave.projects.hosts.host_calls import describe_lost_calls

@@ -5,17 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from copy import deepcopy
 
-from overweave.agent.model.placement import (
-    ARRIVED,
-    LEFT,
-    OWN,
-    CopyDetails,
-    Placement,
-    RecordFields,
-    Started,
-    get_relocated_paths,
-    is_replaced,
-)
+from overweave.agent.model.mount_paths import get_relocated_paths
+from overweave.agent.model.placement import ARRIVED, LEFT, OWN, CopyDetails, Placement, RecordFields, Started
+from overweave.agent.model.service_container import is_replaced
 from overweave.core.grouping import group_by_key
 from overweave.projects.data.plan import DataPlan
 from overweave.projects.data.rules import Answer

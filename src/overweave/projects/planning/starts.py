@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from functools import cached_property
 
-from overweave.agent.model.placement import ADOPTED_SETTINGS, Started, is_replaced, list_rebooting
+from overweave.agent.model.drain_mark import list_rebooting
+from overweave.agent.model.placement import ADOPTED_SETTINGS, Started
+from overweave.agent.model.service_container import is_replaced
 from overweave.projects.reading.model import JOB_CONDITION
 from overweave.projects.releases.history import find_history
 from overweave.projects.steps.services import list_incarnations

@@ -11,7 +11,7 @@ from overweave.agent.model.data_keys import (
     make_path_key,
     make_volume_key,
 )
-from overweave.agent.model.placement import is_within
+from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.shipping import (
     ABSENT,
     DATABASE,

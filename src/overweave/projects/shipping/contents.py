@@ -7,14 +7,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from overweave.agent.model.placement import (
-    ROOT,
-    SCRATCH_FOLDER,
-    ProjectRecord,
-    get_relocated_paths,
-    is_within,
-    locate_mount,
-)
+from overweave.agent.model.mount_paths import get_relocated_paths, is_within, locate_mount
+from overweave.agent.model.placement import ROOT, SCRATCH_FOLDER, ProjectRecord
 from overweave.agent.model.shipping import (
     LINK,
     READ_ONLY,

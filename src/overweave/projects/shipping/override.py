@@ -11,10 +11,8 @@ from overweave.agent.model.data_keys import (
     parse_key,
 )
 from overweave.agent.model.members import NAME_VARIABLE
-from overweave.agent.model.placement import (
-    ProjectRecord,
-    locate_mount,
-)
+from overweave.agent.model.mount_paths import locate_mount
+from overweave.agent.model.placement import ProjectRecord
 from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.deploy.declared.substitutes import is_substitute
 from overweave.projects.reading.model import (

@@ -6,10 +6,8 @@ import os
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from overweave.agent.model.placement import (
-    SCRATCH_FOLDER,
-    is_within,
-)
+from overweave.agent.model.mount_paths import is_within
+from overweave.agent.model.placement import SCRATCH_FOLDER
 from overweave.agent.model.shipping import (
     CONTROL,
     LINK,

@@ -8,22 +8,16 @@ from typing import Any, NamedTuple
 
 from overweave.agent.model.addresses import AddressSurvey, make_empty_survey
 from overweave.agent.model.comparison import Difference
-from overweave.agent.model.health import HostHealth
+from overweave.agent.model.drain_mark import Drain
+from overweave.agent.model.host_health import HostHealth
+from overweave.agent.model.mount_paths import get_relocated_paths
 from overweave.agent.model.needs import Holder, HostImage, Ports
-from overweave.agent.model.placement import (
-    Drain,
-    Placement,
-    ProjectRecord,
-    RecordFields,
-    ServiceContainer,
-    advise_on_damage,
-    describe_damage,
-    get_relocated_paths,
-    make_empty_record,
-)
+from overweave.agent.model.placement import Placement, ProjectRecord, RecordFields
+from overweave.agent.model.record_format import advise_on_damage, describe_damage, make_empty_record
+from overweave.agent.model.service_container import ServiceContainer
 from overweave.agent.model.visits import VisitOrder
 from overweave.agent.project.base.records import read_drain
-from overweave.agent.project.data.places import DataReport
+from overweave.agent.project.data.contents import DataReport
 from overweave.agent.project.inspection import ProjectReport, survey_projects
 from overweave.core.errors import OverweaveError, Refused
 from overweave.core.frozen import frozen

@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from overweave.agent.model.health import CERTIFICATE, UNEXPECTED, Ailment
-from overweave.agent.model.placement import ServiceContainer
+from overweave.agent.model.host_health import CERTIFICATE, UNEXPECTED, Ailment
 from overweave.agent.model.releases import list_lineage
+from overweave.agent.model.service_container import ServiceContainer
 from overweave.agent.model.visits import ListedVisit, Visit
 from overweave.agent.project.visits.request import USER_AGENT
 from overweave.core.findings import Finding, error, warning

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from overweave.agent.model.health import judge_visits
+from overweave.agent.model.visit_health import judge_visits
 from overweave.agent.model.visits import Site, Visit
 from overweave.projects.releases.history import find_history
 from overweave.projects.survey.facts import States, find_placement

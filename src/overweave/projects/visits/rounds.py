@@ -7,8 +7,9 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from overweave.agent.model.health import CERTIFICATE, judge_visits
+from overweave.agent.model.host_health import CERTIFICATE
 from overweave.agent.model.placement import VisitSettings, make_empty_settings
+from overweave.agent.model.visit_health import judge_visits
 from overweave.agent.model.visits import YOUNG_SECONDS, ListedVisit, Visit, VisitOrder
 from overweave.agent.project.visits.requests import list_logging, read_logs, visit_sites
 from overweave.core.compose import WantedVisits

@@ -7,7 +7,8 @@ from dataclasses import KW_ONLY, field, replace
 from functools import cached_property
 
 from overweave.agent.model.addresses import Book, merge_books
-from overweave.agent.model.placement import Placement, make_empty_record
+from overweave.agent.model.placement import Placement
+from overweave.agent.model.record_format import make_empty_record
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet

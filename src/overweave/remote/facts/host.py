@@ -27,8 +27,10 @@ from .base.parsing import PARSE_ERRORS, describe_parse_error, normalize_ip, norm
 from .base.parts import FactsWithParts
 from .base.question import Answers, Question, ask_all, make_success_question
 from .docker import docker_unit, engine, peers
+from .docker.daemon_json import DAEMON_JSON, DaemonJson
 from .docker.docker_unit import DockerUnit
-from .docker.engine import Container, DaemonJson, Engine, NetworkFact
+from .docker.dockerd import add_dockerd_facts, add_supported_stores, dockerd_question
+from .docker.engine import Container, Engine, NetworkFact
 from .docker.engine_death import await_engine
 from .docker.peers import Peers
 from .installed import (
@@ -70,7 +72,7 @@ QUESTIONS: dict[str, Question[Any]] = {
     "identity": identity.question,
     "interfaces": interfaces.question,
     "policy_routes": routing.policy_routes_question,
-    "daemon_json": engine.DAEMON_JSON,
+    "daemon_json": DAEMON_JSON,
     "before": before.question,
     "moving": before.MOVING,
     "rejoining": before.REJOINING,
@@ -253,7 +255,7 @@ def _run_host_queries(reader: Reader, kept: Collection[str]) -> Answers:
     """Run the read-only shell commands for a host's facts, except the ``kept`` ones, in one round trip."""
     own = (question for fact, question in QUESTIONS.items() if fact not in kept)
     of_backends = () if PARTS in kept else _load_backend_questions()
-    return ask_all(reader, docker_unit.question, engine.dockerd_question, *own, *of_backends)
+    return ask_all(reader, docker_unit.question, dockerd_question, *own, *of_backends)
 
 
 def _query_host_and_engine(reader: Reader, kept: Collection[str]) -> tuple[Answers, Engine | Absent]:
@@ -264,7 +266,7 @@ def _query_host_and_engine(reader: Reader, kept: Collection[str]) -> tuple[Answe
     """
     pending_engine = start_in_background(lambda: engine.fetch_engine_facts(reader.engine))
     answers = _run_host_queries(reader, kept)
-    unit, dockerd = answers[docker_unit.question], answers[engine.dockerd_question]
+    unit, dockerd = answers[docker_unit.question], answers[dockerd_question]
     if isinstance(dockerd, Absent):
         return answers, dockerd
     engine_facts = await_engine(
@@ -277,7 +279,7 @@ def _query_host_and_engine(reader: Reader, kept: Collection[str]) -> tuple[Answe
             # It may also have crashed during the first call, before its journal had the reason.
             second_call = start_in_background(lambda: engine.fetch_engine_facts(reader.engine))
             engine_facts = await_engine(second_call, reader, active=False)
-    return answers, engine.add_dockerd_facts(engine_facts, dockerd)
+    return answers, add_dockerd_facts(engine_facts, dockerd)
 
 
 def select_unaffected_facts(host: HostFacts, affected: Collection[str]) -> dict[str, Any]:
@@ -303,7 +305,7 @@ def gather_host(reader: Reader, known: Engine | None = None, kept: Mapping[str, 
             name=name,
             reached_at=reader.reached_at,
             unit=docker_unit.confirm_stray_threads(answers[docker_unit.question], reader),
-            engine=engine.add_supported_stores(engine_facts, reader),
+            engine=add_supported_stores(engine_facts, reader),
             **fields,
             **kept,
         )

@@ -20,8 +20,8 @@ import paramiko
 from overweave.core.printable import to_safe_line
 
 SILENCE_SECONDS = 15.0
-"""How long the other end may be silent. It is less than `lock.HEARTBEAT_TIMEOUT_SECONDS`, so that this side
-gives up first."""
+"""How long the other end may be silent. It is less than the lock's `HEARTBEAT_TIMEOUT_SECONDS`, so that
+this side gives up first."""
 KEEPALIVE_INTERVALS = 3
 """The number of intervals into which `SILENCE_SECONDS` is divided. A keepalive is sent after each but the
 last."""

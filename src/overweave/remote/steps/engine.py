@@ -18,7 +18,7 @@ from overweave.core.protocols import Activity, Writer, call_ignoring_404
 from overweave.core.render import read_bundled_script
 from overweave.remote.facts.docker.docker_unit import UNIT
 from overweave.remote.gossip.exchange import fetch_gossip_view
-from overweave.remote.lock import run_with_restart_lock
+from overweave.remote.restart_lock import run_with_restart_lock
 from overweave.remote.undo import UndoRecord
 
 from .base import HostStep, Removal, make_start_error, no_undo

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from typing import Any
 
-from overweave.agent.model.records import ROUTED_LABEL
+from overweave.agent.model.labels import ROUTED_LABEL
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.errors import DeadlineExceeded, EngineError, StoreError

@@ -10,7 +10,7 @@ from ipaddress import ip_address, ip_network
 from typing import Any
 
 from overweave.agent.model.policy import EGRESS, INGRESS, LAST_PORT, RANGES, Policy, Rule
-from overweave.agent.model.records import is_ip
+from overweave.agent.model.record_json import is_ip
 from overweave.agent.tools.flow_jobs import JobRequestHandler
 from overweave.agent.tools.flows import (
     MAX_FLOWS,

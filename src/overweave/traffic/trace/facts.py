@@ -16,8 +16,8 @@ from overweave.remote.facts.base.parsing import normalize_ip, normalize_ipv4, tr
 from overweave.remote.facts.base.question import Question, ask_all
 from overweave.remote.facts.docker import containers
 from overweave.remote.facts.docker.containers import ContainerFact
+from overweave.remote.facts.docker.daemon_json import parse_daemon_json
 from overweave.remote.facts.docker.docker_unit import query_engine_process
-from overweave.remote.facts.docker.engine import parse_daemon_json
 from overweave.remote.facts.installed import tunnel
 from overweave.remote.facts.installed.tunnel import TunnelFacts
 from overweave.remote.facts.net import firewall, namespaces

@@ -16,7 +16,9 @@ from overweave.agent.check.rounds import _restrict_to_allowed_ports
 from overweave.agent.check.trial_rounds import ROLLOUT_SECONDS, PolicyTrialPlanner
 from overweave.agent.check.trials import choose_round_trials, choose_tcp_trials
 from overweave.agent.model.policy import Policy, build_container_terms, format_policy_file
-from overweave.agent.model.records import Endpoint, Listing, encode_json_word, load_json_text
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.record_json import encode_json_word, load_json_text
+from overweave.agent.model.records import Endpoint
 
 WEB_TO_DB = [
     {"to": {"label": "role=db"}, "allow": [{"from": {"label": "role=web"}, "ports": ["tcp/5432", "udp/53"]}]},

@@ -5,7 +5,8 @@ import os
 import pytest
 
 from overweave.agent.linux.mount_settings import decode_unit_name, parse_fstab
-from overweave.agent.model.health import Disk, judge_disks
+from overweave.agent.model.health import judge_disks
+from overweave.agent.model.host_health import Disk
 from overweave.agent.project.data.places import is_network_file_system
 from overweave.agent.project.health.storage import count_inodes
 

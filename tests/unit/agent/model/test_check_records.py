@@ -18,17 +18,9 @@ from overweave.agent.check.pairing import (
     choose_peer_pairs,
 )
 from overweave.agent.check.survey import choose_dns_name, parse_etc_hosts
-from overweave.agent.model.records import (
-    MAX_RECORDS,
-    Accept,
-    Endpoint,
-    Listing,
-    Published,
-    Result,
-    decode_records,
-    encode_json_word,
-    load_json_text,
-)
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.record_json import decode_records, encode_json_word, load_json_text
+from overweave.agent.model.records import MAX_RECORDS, Accept, Endpoint, Published, Result
 from overweave.agent.probe.sender import (
     MAX_BATCH_NAMESPACES,
     MAX_PROBES_PER_NAMESPACE,

@@ -3,7 +3,9 @@
 import hmac
 
 from overweave.agent.model.policy import build_container_terms
-from overweave.agent.model.records import Endpoint, Listing, Result, encode_json_word, load_json_text
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.record_json import encode_json_word, load_json_text
+from overweave.agent.model.records import Endpoint, Result
 from overweave.agent.monitor.peers import answer_listing_request
 from overweave.agent.monitor.state import MonitorState
 from overweave.agent.routed.policy_digests import TermDigests

@@ -3,8 +3,9 @@
 import pytest
 
 from overweave.agent.model.comparison import MISSING, NAME, NETWORK, PIN, SURPLUS, Difference
-from overweave.agent.model.health import Disk, HostHealth, judge_disks, judge_homeless, judge_project
-from overweave.agent.model.placement import make_empty_record
+from overweave.agent.model.health import judge_disks, judge_homeless, judge_project
+from overweave.agent.model.host_health import Disk, HostHealth
+from overweave.agent.model.record_format import make_empty_record
 from overweave.agent.model.vitals import UNKNOWN_CODE, Vitals
 
 WELL = Vitals("shop", "web", "shop-web-4", uptime=5000)

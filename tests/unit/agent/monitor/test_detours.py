@@ -3,7 +3,7 @@
 import pytest
 from tests.unit.projects.address_surveys import make_lease
 
-from overweave.agent.model.placement import make_empty_record
+from overweave.agent.model.record_format import make_empty_record
 from overweave.agent.monitor.detours import (
     CALM_SECONDS,
     CHANGING,

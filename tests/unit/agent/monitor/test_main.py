@@ -11,6 +11,8 @@ from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
 from overweave.agent.model.monitor_config import TEXTFILE
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.record_json import encode_json_word, load_json_text
 from overweave.agent.model.records import (
     ACCEPTED,
     FAILED,
@@ -21,10 +23,7 @@ from overweave.agent.model.records import (
     SUSPECT,
     Endpoint,
     Host,
-    Listing,
     Result,
-    encode_json_word,
-    load_json_text,
 )
 from overweave.agent.monitor.main import STATE_FILE
 from overweave.agent.monitor.output import HOLD_SECONDS, VerdictPublisher

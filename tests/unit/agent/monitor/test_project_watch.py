@@ -1,7 +1,8 @@
 """What a monitor makes of the rule's ailments."""
 
-from overweave.agent.model.health import DISK, NOT_RUNNING, Ailment
-from overweave.agent.model.records import FAILED, Accept, encode_json_word, load_json_text
+from overweave.agent.model.host_health import DISK, NOT_RUNNING, Ailment
+from overweave.agent.model.record_json import encode_json_word, load_json_text
+from overweave.agent.model.records import FAILED, Accept
 from overweave.agent.monitor.project_watch import ChangeExcuses, describe_ailment
 from overweave.agent.monitor.state import HostFigures, MonitorState, format_monitor_metrics
 

@@ -5,8 +5,9 @@ import threading
 
 import pytest
 
-from overweave.agent.model.health import judge_visits
-from overweave.agent.model.records import SUSPECT, VISITS, Accept, Result, encode_json_word, load_json_text
+from overweave.agent.model.record_json import encode_json_word, load_json_text
+from overweave.agent.model.records import SUSPECT, VISITS, Accept, Result
+from overweave.agent.model.visit_health import judge_visits
 from overweave.agent.model.visits import Answer, Visit
 from overweave.agent.monitor.output import HOLD_SECONDS, VerdictPublisher
 from overweave.agent.monitor.project_watch import describe_ailment

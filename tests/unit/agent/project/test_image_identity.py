@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from overweave.agent.model.placement import make_empty_record
+from overweave.agent.model.record_format import make_empty_record
 from overweave.agent.model.releases import make_release_tag
 from overweave.agent.project.images.identity import digest_content, inspect_image
 

@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.agent.model.records import Endpoint, Host, Listing, Published
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.records import Endpoint, Host, Published
 from overweave.agent.monitor import peers
 from overweave.agent.monitor.main import answer_metrics_request
 from overweave.agent.monitor.peers import answer_listing_request, fetch_peer_listing

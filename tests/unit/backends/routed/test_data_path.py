@@ -8,7 +8,7 @@ import pytest
 from tests.unit.backends.routed.test_slices import SITE
 from tests.unit.traffic.trace.sides import make_side, make_trace_end
 
-from overweave.agent.model.records import ROUTED_LABEL
+from overweave.agent.model.labels import ROUTED_LABEL
 from overweave.agent.model.routed_config import DEVICE, RoutedConfig, RoutedMember
 from overweave.backends.routed.data_path import DATA_PATH
 from overweave.backends.routed.facts.routed import RoutedFacts

@@ -9,7 +9,7 @@ from tests.golden.site import format_plan_lines
 from tests.unit.checks.doctor.overlay import make_attachment
 from tests.unit.checks.doctor.swarmed import NETWORK, SwarmOverlay, make_swarm_attachment
 
-from overweave.agent.model.records import SWARM_TASK_LABEL
+from overweave.agent.model.labels import SWARM_TASK_LABEL
 from overweave.backends.swarm.leave import is_node_still_ready, plan_dead_host_removal, plan_host_removal
 from overweave.backends.swarm.steps.nodes import ChangeRole
 from overweave.core.errors import Refused

@@ -6,7 +6,8 @@ from itertools import permutations
 
 import pytest
 
-from overweave.agent.model.records import FAILED, Endpoint, Hop, Host, ProbeSettings, Result
+from overweave.agent.model.probe_messages import ProbeSettings
+from overweave.agent.model.records import FAILED, Endpoint, Hop, Host, Result
 from overweave.checks.check.failures import attach_likely_cause, group_failures
 from overweave.checks.check.last_hop import describe_last_hop
 from overweave.checks.probing.check_probes import MAX_PROBED_HOSTS, select_probed_hosts

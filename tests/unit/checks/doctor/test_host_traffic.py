@@ -10,7 +10,8 @@ from tests.unit.checks.check.test_failures import group_failed_probes
 from tests.unit.checks.preflight.test_machines import HEALTHY_MACHINE, Site, inventory_of
 from tests.unit.remote.facts.answers import answer_queries
 
-from overweave.agent.model.records import ROUTED_LABEL, Accept, Result
+from overweave.agent.model.labels import ROUTED_LABEL
+from overweave.agent.model.records import Accept, Result
 from overweave.checks.check.failures import attach_likely_cause
 from overweave.checks.check.verdict import list_proof_findings, replace_guesses
 from overweave.checks.doctor.host_traffic import check_host_traffic

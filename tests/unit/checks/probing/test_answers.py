@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 
 from overweave.agent.check.requests import CheckRequests, FirstSurvey
 from overweave.agent.fleet_socket.socket_state import SocketRequestHandler, SocketState
-from overweave.agent.model.records import Call, Endpoint, Listing, Route
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.model.records import Call, Endpoint, Route
 from overweave.agent.monitor.state import MonitorState
 from overweave.agent.monitor.watch import WatchRequestHandler
 from overweave.agent.probe.trace_translations import TranslationRequestHandler

@@ -8,7 +8,7 @@ import contextlib
 import pytest
 from tests.contract.fakes import FakeEngine, write_saved_image
 
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.checks.proof.agents import ProbeEndpoint
 from overweave.checks.proof.probes import (
     PROBE_LIFETIME_SECONDS,

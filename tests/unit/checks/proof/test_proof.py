@@ -7,7 +7,7 @@ import json
 import pytest
 from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, write_saved_image
 
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.checks.probing.verdict import Verdict
 from overweave.checks.proof.choice import OVERLAY_ONLY, Choice, select_checks
 from overweave.checks.proof.cleartext_capture import ExpectedEncryption

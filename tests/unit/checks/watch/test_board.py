@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from overweave.agent.model.records import FAILED, REACH, Result, encode_json_word
+from overweave.agent.model.record_json import encode_json_word
+from overweave.agent.model.records import FAILED, REACH, Result
 from overweave.agent.monitor.state import HANGS, STALE_SECONDS, STOPPED, MonitorState
 from overweave.checks.watch import answers
 from overweave.checks.watch.board import (

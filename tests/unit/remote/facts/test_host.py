@@ -10,7 +10,7 @@ from tests.unit.remote.facts.docker.test_engine import CAPTURED, CannedEngine
 
 from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError
 from overweave.core.model import Access, Host
-from overweave.remote.facts.docker.engine import SUPPORTED_STORES_QUERY
+from overweave.remote.facts.docker.dockerd import SUPPORTED_STORES_QUERY
 from overweave.remote.facts.host import gather_host
 from overweave.remote.facts.system.before import Before
 

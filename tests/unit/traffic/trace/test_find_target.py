@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.unit.sessions import FakeSessionFleet
 
-from overweave.agent.model.records import ROUTED_LABEL
+from overweave.agent.model.labels import ROUTED_LABEL
 from overweave.remote.facts.docker.attachments import SERVICE
 from overweave.remote.facts.docker.containers import ContainerEndpoint, ContainerFact
 from overweave.traffic.trace.find_container import list_alias_replicas

@@ -29,7 +29,7 @@ from overweave.agent.model.addresses import (
     read_network,
 )
 from overweave.agent.model.pins import ANCHOR_LABEL, get_asked_address, list_endpoints
-from overweave.agent.model.placement import locate_record
+from overweave.agent.model.record_format import locate_record
 from overweave.agent.project.base.frames import NOTE, send_frame
 from overweave.agent.project.base.host_project import HostProject, write_durably
 from overweave.agent.project.base.state import (

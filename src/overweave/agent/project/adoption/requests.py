@@ -11,7 +11,8 @@ import stat
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.linux.files import open_regular_file, read_start
-from overweave.agent.model.placement import RecordFields, locate_mount
+from overweave.agent.model.mount_paths import locate_mount
+from overweave.agent.model.placement import RecordFields
 from overweave.agent.model.shipping import SPECIAL, FileRow, SavedFile, has_content, list_scopes
 from overweave.agent.project.addresses.requests import list_fleet_networks
 from overweave.agent.project.base.frames import Failure

@@ -15,13 +15,11 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.file_stamps import DigestCache
-from overweave.agent.model.placement import (
-    ROOT,
-    STATE_FOLDER,
-    RecordFields,
+from overweave.agent.model.mount_paths import is_within
+from overweave.agent.model.placement import ROOT, STATE_FOLDER, RecordFields
+from overweave.agent.model.record_format import (
     advise_on_damage,
     describe_damage,
-    is_within,
     locate_record,
     make_empty_record,
 )

@@ -6,16 +6,9 @@ import contextlib
 import os
 import shutil
 
-from overweave.agent.model.placement import (
-    DRAIN_FILE,
-    ROOT,
-    SCRATCH_FOLDER,
-    STATE_FOLDER,
-    Drain,
-    RecordFields,
-    locate_record,
-    parse_drain,
-)
+from overweave.agent.model.drain_mark import DRAIN_FILE, Drain, parse_drain
+from overweave.agent.model.placement import ROOT, SCRATCH_FOLDER, STATE_FOLDER, RecordFields
+from overweave.agent.model.record_format import locate_record
 
 from .host_project import HostProject, write_durably
 

@@ -8,13 +8,9 @@ import os
 from datetime import datetime
 from typing import Any
 
-from overweave.agent.model.placement import (
-    STATE_FOLDER,
-    ProjectRecord,
-    ServiceContainer,
-    complete_record,
-    locate_record,
-)
+from overweave.agent.model.placement import STATE_FOLDER, ProjectRecord
+from overweave.agent.model.record_format import complete_record, locate_record
+from overweave.agent.model.service_container import ServiceContainer
 from overweave.agent.runtime.engine import EngineClient
 
 from .labels import has_selinux

@@ -6,7 +6,7 @@ import os
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.model.data_keys import PATH, parse_key
-from overweave.agent.model.placement import get_relocated_paths, locate_mount
+from overweave.agent.model.mount_paths import get_relocated_paths, locate_mount
 from overweave.agent.project.base.host_project import HostProject, get_login_home
 from overweave.agent.project.base.state import get_label
 

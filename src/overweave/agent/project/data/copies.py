@@ -9,26 +9,20 @@ from typing import Any, NamedTuple
 from overweave.agent.model.data_keys import (
     parse_key,
 )
-from overweave.agent.model.placement import LEFT, OWN, is_anonymous, is_host_path, is_within
+from overweave.agent.model.mount_paths import is_anonymous, is_host_path, is_within
+from overweave.agent.model.placement import LEFT, OWN
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject, run_program
 from overweave.agent.project.base.state import get_label, get_name, read_records
 from overweave.agent.project.files.origins import ASIDE, NOT_DATA
 
+from .contents import inspect_data
 from .mount_points import complete_renames, is_mount_point, is_real_folder
-from .places import (
-    MountIndex,
-    Place,
-    compute_fingerprint,
-    index_mounts,
-    inspect_data,
-    is_shared,
-    list_data_keys,
-    locate_data,
-    locate_unfinished,
-)
+from .places import Place, is_shared, list_data_keys, locate_data, locate_unfinished
 from .placing import list_place_asides, measure_size
 from .room import read_generation
+from .seals import compute_fingerprint
+from .users import MountIndex, index_mounts
 
 UNREADABLE = "unreadable"
 """In place of a mark: the project's record can't be read, so any place may be its own."""

@@ -13,7 +13,7 @@ import tempfile
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.linux.mounts import list_mounts
-from overweave.agent.model.placement import is_within
+from overweave.agent.model.mount_paths import is_within
 from overweave.agent.project.base.host_project import start_program
 from overweave.agent.project.base.labels import SELINUX_LABEL
 

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 from overweave.agent.linux.mount_settings import list_mount_settings
 from overweave.agent.linux.mounts import Mount, find_mount
-from overweave.agent.model.placement import CopyDetails, ProjectRecord, is_within
+from overweave.agent.model.mount_paths import is_within
+from overweave.agent.model.placement import CopyDetails, ProjectRecord
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.health import name_service
-from overweave.agent.model.placement import is_within
+from overweave.agent.model.host_health import name_service
+from overweave.agent.model.mount_paths import is_within
 from overweave.agent.project.base.state import get_label, get_name, is_of_service
 
 if TYPE_CHECKING:

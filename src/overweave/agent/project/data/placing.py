@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, TypedDict
 
 from overweave.agent.linux.mounts import find_mount
 from overweave.agent.model.data_keys import VOLUME, parse_key
-from overweave.agent.model.placement import ARRIVED, LEFT, UNTOUCHED, CopyDetails, RecordFields, is_anonymous
+from overweave.agent.model.mount_paths import is_anonymous
+from overweave.agent.model.placement import ARRIVED, LEFT, UNTOUCHED, CopyDetails, RecordFields
 from overweave.agent.model.shipping import decode_manifest
 from overweave.agent.project.base.frames import NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import HostProject, run_program
@@ -41,16 +42,9 @@ from .mount_points import (
     make_own_folder,
     move_off_disk,
 )
-from .places import (
-    Place,
-    check_seal,
-    compute_fingerprint,
-    foresee_path,
-    is_shared,
-    locate_data,
-    locate_unfinished,
-    require_unused,
-)
+from .places import Place, foresee_path, is_shared, locate_data, locate_unfinished
+from .seals import check_seal, compute_fingerprint
+from .users import require_unused
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -7,12 +7,15 @@ import json
 from typing import TYPE_CHECKING, TypedDict
 
 from overweave.agent.model.data_keys import parse_key
-from overweave.agent.model.placement import LEFT, ProjectRecord, is_anonymous, locate_mount
+from overweave.agent.model.mount_paths import is_anonymous, locate_mount
+from overweave.agent.model.placement import LEFT, ProjectRecord
 from overweave.agent.model.shipping import WRITABLE
 from overweave.agent.project.base.frames import NEED, read_chunks, send_frame
 from overweave.agent.project.base.host_project import HostProject
 
-from .places import DataReport, index_mounts, inspect_data, list_data_keys, observe_data
+from .contents import DataReport, inspect_data, observe_data
+from .places import list_data_keys
+from .users import index_mounts
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

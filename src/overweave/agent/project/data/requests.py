@@ -6,7 +6,8 @@ import os
 from typing import TYPE_CHECKING, TypedDict
 
 from overweave.agent.model.data_keys import PATH, parse_key
-from overweave.agent.model.placement import RecordFields, is_host_path, locate_mount
+from overweave.agent.model.mount_paths import is_host_path, locate_mount
+from overweave.agent.model.placement import RecordFields
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.labels import has_selinux
 from overweave.agent.project.files.origins import has_files, has_own_data

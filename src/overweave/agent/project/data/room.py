@@ -8,19 +8,14 @@ from typing import TYPE_CHECKING, TypedDict
 
 from overweave.agent.linux.mount_settings import list_mount_settings
 from overweave.agent.linux.mounts import Mount, find_mount, list_mounts
-from overweave.agent.model.placement import LEFT, UNTOUCHED, RecordFields, is_within
+from overweave.agent.model.mount_paths import is_within
+from overweave.agent.model.placement import LEFT, UNTOUCHED, RecordFields
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.files.origins import has_files
 
 from .mount_points import empty_disk, is_mount_point, is_real_folder
-from .places import (
-    check_seal,
-    foresee_path,
-    locate_data,
-    locate_unfinished,
-    require_unused,
-)
+from .places import foresee_path, locate_data, locate_unfinished
 from .placing import (
     create_place,
     measure_room,
@@ -30,6 +25,8 @@ from .placing import (
     set_unfinished_aside,
     split_path,
 )
+from .seals import check_seal
+from .users import require_unused
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -6,8 +6,9 @@ import os
 from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.model.data_keys import SYSTEM_PATH
-from overweave.agent.model.health import name_service
-from overweave.agent.model.placement import OWN, is_host_path, is_within
+from overweave.agent.model.host_health import name_service
+from overweave.agent.model.mount_paths import is_host_path, is_within
+from overweave.agent.model.placement import OWN
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.state import get_label, list_entries, read_records
 

@@ -8,15 +8,17 @@ import stat
 from functools import partial
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.placement import is_within
+from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.shipping import encode_manifest
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject, start_program
 
 from .checksums import Entry, compute_checksums, list_attributes, list_entries
-from .places import compute_fingerprint, locate_data, locate_unfinished, require_unused
+from .places import locate_data, locate_unfinished
 from .placing import SourceData, put_in_place, record_arrival
+from .seals import compute_fingerprint
 from .streams import Dialogue, hold_dialogue, start_thread
+from .users import require_unused
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

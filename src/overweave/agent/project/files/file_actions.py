@@ -10,13 +10,13 @@ import functools
 import os
 from typing import TYPE_CHECKING, NamedTuple
 
+from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.permissions import (
     Circumstances,
     is_as_recorded,
     read_permissions,
     revise_permissions,
 )
-from overweave.agent.model.placement import is_within
 from overweave.agent.model.shipping import (
     ABSENT,
     CHANGES,

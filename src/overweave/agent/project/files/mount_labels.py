@@ -10,7 +10,8 @@ import contextlib
 import os
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.placement import ROOT, is_within
+from overweave.agent.model.mount_paths import is_within
+from overweave.agent.model.placement import ROOT
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.labels import has_selinux, read_label, write_label
 from overweave.agent.project.base.state import STOPPED, is_confined

@@ -12,7 +12,8 @@ import time
 from typing import TYPE_CHECKING
 
 from overweave.agent.linux.files import READ_NO_LINK
-from overweave.agent.model.placement import ROOT, is_within
+from overweave.agent.model.mount_paths import is_within
+from overweave.agent.model.placement import ROOT
 from overweave.agent.model.shipping import (
     DATA_SUFFIXES,
     DATABASE,

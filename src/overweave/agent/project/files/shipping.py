@@ -13,6 +13,7 @@ from overweave.agent.model.data_keys import (
     PATH,
     parse_key,
 )
+from overweave.agent.model.mount_paths import get_relocated_paths, is_within, locate_mount
 from overweave.agent.model.permissions import (
     DOCKER_GROUP,
     Circumstances,
@@ -22,7 +23,7 @@ from overweave.agent.model.permissions import (
     revise_permissions,
     take_wanted,
 )
-from overweave.agent.model.placement import ROOT, get_relocated_paths, is_within, locate_mount
+from overweave.agent.model.placement import ROOT
 from overweave.agent.model.shipping import (
     CONTROL,
     DELETE,

@@ -13,7 +13,8 @@ import os
 import shutil
 from typing import TYPE_CHECKING, NamedTuple, TypedDict
 
-from overweave.agent.model.placement import STATE_FOLDER, is_within
+from overweave.agent.model.mount_paths import is_within
+from overweave.agent.model.placement import STATE_FOLDER
 from overweave.agent.model.shipping import (
     CHANGES,
     CONTROL,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from overweave.agent.linux.commands import run_command
-from overweave.agent.model.health import MEGABYTE, Disk
+from overweave.agent.model.host_health import MEGABYTE, Disk
 
 SEARCH_SECONDS = 10
 NOTABLE_SHARE = 0.25

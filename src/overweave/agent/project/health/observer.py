@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.health import Disk, HostHealth
+from overweave.agent.model.host_health import Disk, HostHealth
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.runtime.engine import EngineClient
 

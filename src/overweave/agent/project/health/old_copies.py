@@ -6,7 +6,7 @@ import os
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.data_keys import describe_data
-from overweave.agent.model.health import OLD_COPY, Ailment
+from overweave.agent.model.host_health import OLD_COPY, Ailment
 from overweave.agent.model.placement import LEFT, ProjectRecord
 from overweave.agent.project.base.state import get_label, get_name, is_of_service
 from overweave.agent.project.data.onlookers import list_onlookers

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.linux.mounts import find_mount, list_mounts
 from overweave.agent.model.data_keys import parse_key
-from overweave.agent.model.health import HIDDEN_DATA, LOST_DATA, Ailment, Disk
-from overweave.agent.model.placement import is_host_path, is_within
-from overweave.agent.project.data.places import Place, find_loss, locate_data
+from overweave.agent.model.host_health import HIDDEN_DATA, LOST_DATA, Ailment, Disk
+from overweave.agent.model.mount_paths import is_host_path, is_within
+from overweave.agent.project.data.contents import find_loss
+from overweave.agent.project.data.places import Place, locate_data
 
 from .old_copies import find_misled_readers, list_left_data
 from .writers import find_second_writers, list_own_writers

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.health import WRITERS, Ailment
-from overweave.agent.model.placement import DataPlace, is_host_path, is_within
+from overweave.agent.model.host_health import WRITERS, Ailment
+from overweave.agent.model.mount_paths import is_host_path, is_within
+from overweave.agent.model.placement import DataPlace
 from overweave.agent.project.base.state import get_label, get_name, is_of_service
 
 if TYPE_CHECKING:

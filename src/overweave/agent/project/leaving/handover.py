@@ -7,13 +7,15 @@ from typing import TYPE_CHECKING, TypedDict
 
 from overweave.agent.linux.mounts import find_mount, list_mounts
 from overweave.agent.model.data_keys import parse_key
-from overweave.agent.model.placement import ROOT, get_relocated_paths, is_within
+from overweave.agent.model.mount_paths import get_relocated_paths, is_within
+from overweave.agent.model.placement import ROOT
 from overweave.agent.model.shipping import FOLDER
 from overweave.agent.project.base.frames import BUSY, Failure, send_frame
 from overweave.agent.project.base.host_project import HostProject, get_docker_group, run_program
 from overweave.agent.project.base.state import get_name
 from overweave.agent.project.data.copies import find_other_user
-from overweave.agent.project.data.places import Place, index_mounts, locate_data, require_unused
+from overweave.agent.project.data.places import Place, locate_data
+from overweave.agent.project.data.users import index_mounts, require_unused
 from overweave.agent.project.files.origins import UNFINISHED, read_signature
 
 if TYPE_CHECKING:

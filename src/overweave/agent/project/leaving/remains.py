@@ -6,7 +6,8 @@ import os
 from typing import TYPE_CHECKING, TypedDict
 
 from overweave.agent.model.data_keys import PATH, parse_key
-from overweave.agent.model.placement import ROOT, is_anonymous, is_within
+from overweave.agent.model.mount_paths import is_anonymous, is_within
+from overweave.agent.model.placement import ROOT
 from overweave.agent.model.shipping import COMPOSE_FILES, CONTROL, FOLDER, list_scopes
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.state import get_label

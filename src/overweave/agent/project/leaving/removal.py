@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from overweave.agent.model.placement import is_within
+from overweave.agent.model.mount_paths import is_within
 from overweave.agent.project.addresses.requests import forget_addresses
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject, run_program

@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.placement import is_within
+from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.shipping import CONTROL, FileRow, NamedPaths, list_scopes
 from overweave.agent.project.base.frames import NEED, send_frame
 from overweave.agent.project.base.host_project import HostProject, lock_records
 from overweave.agent.project.base.state import list_entries
-from overweave.agent.project.data.places import observe_data
+from overweave.agent.project.data.contents import observe_data
 from overweave.agent.project.files.shipping import copy_files
 from overweave.agent.project.services.requests import claim_data
 

@@ -11,7 +11,8 @@ from overweave.agent.project.base.host_project import OUTPUT_LINES, HostProject
 from overweave.agent.project.base.state import STOPPED, get_label, get_name, parse_time
 from overweave.agent.project.containers.evidence import hide_secrets, read_last_words
 from overweave.agent.project.containers.ports import exposes_tcp_port, is_listening, list_served_ports
-from overweave.agent.project.data.places import list_used_keys, observe_data
+from overweave.agent.project.data.contents import observe_data
+from overweave.agent.project.data.users import list_used_keys
 from overweave.agent.runtime.serving import IDLE_POLL_SECONDS, mark_passed
 
 from .health_checks import DEFAULT_SECONDS, HealthCheck, find_waiting_proxy, read_health

@@ -12,7 +12,7 @@ import os
 import stat
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.placement import get_relocated_paths, is_within
+from overweave.agent.model.mount_paths import get_relocated_paths, is_within
 from overweave.agent.model.releases import HostVersion
 from overweave.agent.model.shipping import (
     SPECIAL,

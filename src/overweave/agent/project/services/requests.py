@@ -6,18 +6,10 @@ import contextlib
 import os
 from typing import TYPE_CHECKING
 
+from overweave.agent.model.mount_paths import is_anonymous
 from overweave.agent.model.needs import Inputs
-from overweave.agent.model.placement import (
-    ARRIVED,
-    OWN,
-    ROOT,
-    STATE_FOLDER,
-    CopyDetails,
-    Deployment,
-    Started,
-    is_anonymous,
-    is_replaced,
-)
+from overweave.agent.model.placement import ARRIVED, OWN, ROOT, STATE_FOLDER, CopyDetails, Deployment, Started
+from overweave.agent.model.service_container import is_replaced
 from overweave.agent.model.shipping import COMPOSE_FILES
 from overweave.agent.project.addresses.requests import forget_addresses
 from overweave.agent.project.base.exposed_files import ChangedFile
@@ -29,14 +21,10 @@ from overweave.agent.project.comparison.comparer import list_surplus
 from overweave.agent.project.comparison.mending import clear_leftovers, find_broken_services
 from overweave.agent.project.comparison.recording import Definitions, record_shapes
 from overweave.agent.project.containers.written_files import Copied
-from overweave.agent.project.data.places import (
-    index_mounts,
-    inspect_data,
-    list_used_keys,
-    locate_data,
-    observe_data,
-)
+from overweave.agent.project.data.contents import inspect_data, observe_data
+from overweave.agent.project.data.places import locate_data
 from overweave.agent.project.data.rescues import hand_over_rescues, rescue_files, review_rescues
+from overweave.agent.project.data.users import index_mounts, list_used_keys
 from overweave.agent.project.files.origins import read_signature
 from overweave.agent.project.files.shipping import delete_unused_files
 from overweave.agent.project.inspection import digest_inputs

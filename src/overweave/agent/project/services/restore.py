@@ -6,15 +6,17 @@ import re
 import time
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.mount_paths import is_host_path
 from overweave.agent.model.needs import SERVER
-from overweave.agent.model.placement import PARTIAL, is_host_path
+from overweave.agent.model.placement import PARTIAL
 from overweave.agent.project.base.frames import BUSY, NEED, NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import OUTPUT_LINES, HostProject, receive_input, run_program
 from overweave.agent.project.base.labels import has_selinux
 from overweave.agent.project.base.overrides import override_services
 from overweave.agent.project.containers.evidence import hide_secrets
 from overweave.agent.project.containers.ports import exposes_tcp_port, is_listening
-from overweave.agent.project.data.places import compute_fingerprint, locate_data
+from overweave.agent.project.data.places import locate_data
+from overweave.agent.project.data.seals import compute_fingerprint
 from overweave.agent.project.files.mount_labels import label_mounts
 from overweave.agent.project.files.origins import has_files
 from overweave.agent.project.readiness.waiting import Expectation, await_container

@@ -7,7 +7,7 @@ import socket
 import time
 
 from overweave.agent.linux.sockets import get_address_family
-from overweave.agent.model.records import is_ip
+from overweave.agent.model.record_json import is_ip
 from overweave.agent.model.visits import HUNG_UP, TLS_FAILURE, Answer, Visit, format_authority
 
 from .certificates import lacks_name, read_validity

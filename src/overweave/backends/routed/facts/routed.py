@@ -17,7 +17,7 @@ from overweave.agent.model.policy import (
     Rule,
     parse_policy,
 )
-from overweave.agent.model.records import load_json_text
+from overweave.agent.model.record_json import load_json_text
 from overweave.agent.model.routed_config import LEDGER_NAME, VXLAN, RoutedConfig, parse_routed_config
 from overweave.agent.routed.errors import MAX_MESSAGE_LENGTH, parse_errors
 from overweave.core.command import CommandResult, query_file

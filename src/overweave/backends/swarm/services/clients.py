@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from secrets import token_hex
 
 from overweave.agent.model.addresses import HOLD_LABEL
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.checks.probing.syn_probes import Netns
 from overweave.checks.validate import provide_images_temporarily
 from overweave.core.protocols import call_ignoring_404

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.checks.proof.probes import build_probe_command
 from overweave.core.parallel import run_parallel
 from overweave.core.protocols import Clock, Engine, Json

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.backends.swarm.overlay_state import fetch_gossiped_names, is_address_free
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity, EngineReader, call_ignoring_404

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from ipaddress import IPv4Address
 
-from overweave.agent.model.records import is_ip
+from overweave.agent.model.record_json import is_ip
 from overweave.core.findings import Finding
 from overweave.remote.firewall.evaluate import PacketDrop, find_packet_drops
 from overweave.remote.firewall.remedy import describe_rule

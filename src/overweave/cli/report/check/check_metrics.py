@@ -11,8 +11,8 @@ from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime
 
-from overweave.agent.model.health import judge_visits
 from overweave.agent.model.records import ACCEPTED, FAILED, KINDS, PASSED, SUSPECT
+from overweave.agent.model.visit_health import judge_visits
 from overweave.agent.monitor.sites import list_site_figures, list_site_samples, shorten_url
 from overweave.agent.monitor.state import MAX_SERIES, METRIC_HELP, count_project_problems
 from overweave.checks.check.verdict import CheckVerdict

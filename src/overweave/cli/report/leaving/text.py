@@ -10,7 +10,8 @@ from typing import Any
 from rich.text import Text
 
 from overweave.agent.model.data_keys import PATH, parse_key
-from overweave.agent.model.placement import ROOT, is_anonymous, is_host_path
+from overweave.agent.model.mount_paths import is_anonymous, is_host_path
+from overweave.agent.model.placement import ROOT
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.projects.daily.leaving import MAX_PATH_LENGTH, Leaving

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 
 from overweave.agent.model import shared_containers
-from overweave.agent.model.records import ProbeSettings, is_ip, load_json_text
+from overweave.agent.model.probe_messages import ProbeSettings
+from overweave.agent.model.record_json import is_ip, load_json_text
 from overweave.core.command import CommandResult, query_file
 from overweave.core.frozen import frozen
 from overweave.core.model import FOLDER_PATTERN, OWN_ADDRESS, Monitor

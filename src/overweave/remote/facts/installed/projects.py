@@ -7,16 +7,9 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from overweave.agent.model.addresses import BOOK_SUFFIX, Book, parse_book
-from overweave.agent.model.placement import (
-    DRAIN_FILE,
-    STATE_FOLDER,
-    DataPlace,
-    Drain,
-    Placement,
-    ProjectRecord,
-    complete_record,
-    parse_drain,
-)
+from overweave.agent.model.drain_mark import DRAIN_FILE, Drain, parse_drain
+from overweave.agent.model.placement import STATE_FOLDER, DataPlace, Placement, ProjectRecord
+from overweave.agent.model.record_format import complete_record
 from overweave.core.command import CommandResult, query_file, query_script
 from overweave.core.frozen import frozen
 from overweave.remote.facts.base.parsing import PARSE_ERRORS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field
 
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import EngineReader, Json

@@ -2,8 +2,9 @@
 
 import pytest
 
-from overweave.agent.model.health import CERTIFICATE, DAY_SECONDS, UNANSWERED, UNEXPECTED, judge_visits
+from overweave.agent.model.host_health import CERTIFICATE, UNANSWERED, UNEXPECTED
 from overweave.agent.model.placement import make_empty_settings
+from overweave.agent.model.visit_health import DAY_SECONDS, judge_visits
 from overweave.agent.model.visits import HUNG_UP, Answer, ListedVisit, Route, Site, Visit
 from overweave.agent.project.visits.choice import Claim, VisitChooser
 from overweave.agent.project.visits.entrances import Binding, Entrance, list_bindings

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from tests.contract.fakes import FakeClock, FakeEngine
 
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.backends.swarm.services import probe as services
 from overweave.backends.swarm.services.matrix import judge_ports
 from overweave.core.errors import DeadlineExceeded, EngineError

@@ -25,7 +25,7 @@ from tests.unit.cli.report.fleets import (
 )
 from tests.unit.cli.report.proof.test_html import ParsedPage
 
-from overweave.agent.model.health import UNANSWERED
+from overweave.agent.model.host_health import UNANSWERED
 from overweave.agent.model.visits import Answer, Visit
 from overweave.agent.monitor import state
 from overweave.checks.proof.matrix import EncryptionTraffic, IsolationResult

@@ -15,16 +15,8 @@ from tests.unit.cli.report.checks import make_healthy_verdict
 from tests.unit.cli.report.fleets import HOSTILE_STRINGS
 from tests.unit.cli.report.proof.test_html import ParsedPage
 
-from overweave.agent.model.records import (
-    ALLOWED,
-    FAILED,
-    FORBIDDEN,
-    PASSED,
-    Endpoint,
-    Host,
-    ProbeSettings,
-    Result,
-)
+from overweave.agent.model.probe_messages import ProbeSettings
+from overweave.agent.model.records import ALLOWED, FAILED, FORBIDDEN, PASSED, Endpoint, Host, Result
 from overweave.checks.check.failures import group_failures
 from overweave.checks.check.reach import build_reach_matrix
 from overweave.checks.probing.check_probes import ProbeOutcome, sample_uncovered_groups

@@ -15,16 +15,9 @@ from tests.unit.remote.facts.answers import FAILED_ANSWER, answer_queries
 from overweave.core.command import CommandResult, query
 from overweave.core.errors import EngineError
 from overweave.remote.facts.base.absent import Absent
-from overweave.remote.facts.docker.engine import (
-    Container,
-    DaemonJson,
-    IpamPool,
-    NetworkFact,
-    add_dockerd_facts,
-    dockerd_question,
-    fetch_engine_facts,
-    parse_daemon_json,
-)
+from overweave.remote.facts.docker.daemon_json import DaemonJson, parse_daemon_json
+from overweave.remote.facts.docker.dockerd import add_dockerd_facts, dockerd_question
+from overweave.remote.facts.docker.engine import Container, IpamPool, NetworkFact, fetch_engine_facts
 
 CAPTURED = json.loads((Path(__file__).parents[1] / "captured" / "engine.json").read_text())
 

@@ -11,7 +11,7 @@ from tests.unit.checks.doctor.swarmed import SwarmOverlay
 
 from overweave.core.findings import Severity
 from overweave.network.engines import dead_engine
-from overweave.remote.facts.docker.engine import DaemonJson
+from overweave.remote.facts.docker.daemon_json import DaemonJson
 from overweave.remote.facts.docker.engine_death import CRASH_LOG_QUERY, EngineCrash, parse_engine_crash
 
 START = "Starting docker.service - Docker Application Container Engine...\n"

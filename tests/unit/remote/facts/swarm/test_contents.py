@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from overweave.agent.model.records import PROBE_LABEL
+from overweave.agent.model.labels import PROBE_LABEL
 from overweave.remote.facts.swarm.contents import (
     ContainerAttachment,
     ServiceSummary,
