@@ -281,8 +281,8 @@ STORE_NAME_USERS = {
     "core/model",
     "core/registry",
     "core/store_versions",
-    "remote/steps/context",
     # Which stores an engine was built with, and what it logs about them.
+    "remote/facts/docker/dockerd",
     "remote/facts/docker/engine",
     "remote/journal",
     "network/engines/dead_engine",
