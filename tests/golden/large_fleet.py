@@ -22,7 +22,6 @@ from tests.unit.cli.report import fleets
 
 from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.checks.doctor.checks import run_doctor_checks
-from overweave.checks.doctor.fault import Checkup
 from overweave.checks.preflight.checks import run_preflight_checks
 from overweave.checks.proof.matrix import Cause, Matrix, PairResult, VxlanEvidence
 from overweave.checks.status import summarize
@@ -32,6 +31,7 @@ from overweave.cli.report.proof.html import render_proof_page
 from overweave.cli.report.terminal import SafeConsole
 from overweave.core.model import VNIS_OPTION
 from overweave.deploy.plan import plan_deployment
+from overweave.fleet.fault import Checkup
 from overweave.remote.facts.between.paths import HostEnd, MeasuredPath, PairFacts
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import HostLive, Live

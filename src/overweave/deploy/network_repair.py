@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from overweave.checks.doctor.engines import DEPLOY_HINT
-from overweave.checks.doctor.fault import Checkup, Fault
 from overweave.checks.doctor.networks import report_gap
 from overweave.checks.doctor.repair import RepairOutcome
 from overweave.core.findings import error
 from overweave.core.model import ANCHOR_LABEL
+from overweave.fleet.fault import Checkup, Fault
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.network_gaps import GapKind, NetworkGap, find_network_gaps
 from overweave.fleet.session import Session

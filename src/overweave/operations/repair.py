@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
-from overweave.checks.doctor.fault import Checkup
 from overweave.checks.doctor.plan import find_rejoining_host, split_by_interruption
 from overweave.checks.doctor.repair import RepairOutcome, examine_and_plan, repair
 from overweave.core.frozen import frozen
 from overweave.core.wording import join_first_items
 from overweave.deploy.changes import step_context
 from overweave.deploy.network_repair import add_network_remedies, prove_restored_networks
+from overweave.fleet.fault import Checkup
 from overweave.fleet.session import Session
 from overweave.projects.check.placements import add_address_faults, add_service_faults
 from overweave.remote.facts.fleet import FleetFacts

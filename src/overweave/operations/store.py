@@ -8,11 +8,11 @@ from pathlib import Path
 from overweave.backends.cluster_store.backup import restore
 from overweave.backends.cluster_store.backup.format import Backup
 from overweave.backends.cluster_store.rebuild.rebuild import gather_and_plan_rebuild, write_lost_records
-from overweave.checks.doctor.fault import Checkup
 from overweave.checks.gather import gather_facts
 from overweave.checks.proof.matrix import Matrix
 from overweave.core.frozen import frozen
 from overweave.deploy import changes
+from overweave.fleet.fault import Checkup
 from overweave.fleet.session import Session
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts

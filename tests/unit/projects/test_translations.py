@@ -16,7 +16,7 @@ from tests.unit.projects.address_surveys import (
 )
 
 from overweave.agent.model.addresses import Target, compose_tables
-from overweave.checks.doctor.fault import Fault
+from overweave.fleet.fault import Fault
 from overweave.projects.addresses.decisions import AddressDecisions, AddressScope
 from overweave.projects.addresses.translations import choose_holders, translate_addresses
 from overweave.projects.check.addresses import judge_addresses

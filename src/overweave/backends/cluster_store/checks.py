@@ -13,9 +13,9 @@ from .stores import consul
 
 if TYPE_CHECKING:
     from overweave.checks.doctor.checks import Check as DoctorCheck
-    from overweave.checks.doctor.places import Places
     from overweave.checks.preflight.checks import Check
     from overweave.core.model import Fleet
+    from overweave.fleet.places import Places
     from overweave.fleet.session import Session
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.live import Live

@@ -13,10 +13,10 @@ from functools import cached_property
 from ipaddress import IPv4Address
 
 from overweave.agent.model.segments import FLOOD_MAC
-from overweave.checks.doctor.places import Places, locate_containers
 from overweave.checks.doctor.plan import plan_repair
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
+from overweave.fleet.places import Places, locate_containers
 from overweave.network.engines.images import forget_deployment
 from overweave.network.planning.leaving import LEAVE_REASON, list_user_attachments, remove_own_containers
 from overweave.network.planning.phases import make_plan_of

@@ -10,8 +10,8 @@ from ipaddress import ip_network
 from overweave.agent.model.routed_bgp import BgpConfig, filter_same_family
 from overweave.agent.model.routed_config import FLANNEL, RoutedConfig
 from overweave.checks.doctor.engines import DEPLOY_HINT
-from overweave.checks.doctor.fault import Fault
 from overweave.core.findings import Finding, Severity, error, warning
+from overweave.fleet.fault import Fault
 from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

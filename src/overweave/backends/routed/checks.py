@@ -19,9 +19,9 @@ from .deploy import uses_bgp
 
 if TYPE_CHECKING:
     from overweave.checks.doctor.checks import Check as DoctorCheck
-    from overweave.checks.doctor.fault import Fault
-    from overweave.checks.doctor.places import Places
     from overweave.checks.preflight.checks import Check
+    from overweave.fleet.fault import Fault
+    from overweave.fleet.places import Places
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.live import Live
 

@@ -10,14 +10,14 @@ from overweave.agent.model.policy import DENY_ALL_RULES, GATE_FILE
 from overweave.agent.model.routed_config import FLANNEL, PEER_PORT, TUNNEL
 from overweave.checks.doctor.endpoints import report_duplicate_macs, report_pool_usage
 from overweave.checks.doctor.engines import DEPLOY_HINT
-from overweave.checks.doctor.fault import Fault
-from overweave.checks.doctor.places import ContainerPlace, Places
 from overweave.core.findings import Finding, Outage, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.not_asked import NAME_ALL_HOSTS
 from overweave.fleet.address_use import count_address_use
+from overweave.fleet.fault import Fault
 from overweave.fleet.layers import OVERLAY_OUTAGE
 from overweave.fleet.networks import find_fleet_networks
+from overweave.fleet.places import ContainerPlace, Places
 from overweave.remote.agent import NO_PYTHON, bundle_program
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

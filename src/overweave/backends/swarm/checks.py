@@ -11,8 +11,8 @@ from overweave.remote.facts.between.report import Port
 
 if TYPE_CHECKING:
     from overweave.checks.doctor.checks import Check as DoctorCheck
-    from overweave.checks.doctor.fault import Fault
     from overweave.checks.preflight.checks import Check
+    from overweave.fleet.fault import Fault
     from overweave.fleet.interface.ports import RequiredPort
     from overweave.fleet.session import Session
     from overweave.remote.facts.fleet import FleetFacts

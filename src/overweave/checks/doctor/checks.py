@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from overweave.fleet.fault import Fault
 from overweave.fleet.interface.checks import merge_checks
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.layers import rank_finding
+from overweave.fleet.places import Places, locate_containers
 from overweave.remote.facts.live import Live
 
 from . import (
@@ -25,8 +27,6 @@ from . import (
     proxies,
     tunnel,
 )
-from .fault import Fault
-from .places import Places, locate_containers
 
 Check = Callable[[Live, Places], Iterable[Fault]]
 

@@ -9,8 +9,10 @@ from shlex import quote
 from overweave.agent.model.policy import PROJECT_LABEL
 from overweave.core.findings import error, warning
 from overweave.core.printable import to_safe_line
+from overweave.fleet.fault import Fault
 from overweave.fleet.interface.lookup import describe_control_plane
 from overweave.fleet.networks import list_networks
+from overweave.fleet.places import Places
 from overweave.network.engines.restarts import list_user_containers
 from overweave.network.planning.network_in_use import list_network_user_containers
 from overweave.network.planning.pins import find_holders
@@ -19,8 +21,6 @@ from overweave.remote.facts.live import Live
 from overweave.remote.steps.containers import RestartSidecar
 
 from .engines import is_control_plane_unavailable
-from .fault import Fault
-from .places import Places
 
 BUILTIN_NETWORKS = ("bridge", "host", "none")
 """Every engine recreates these networks when it starts, and containers find them by name."""

@@ -10,15 +10,14 @@ from overweave.core.findings import error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.model import ANCHOR_LABEL
 from overweave.core.printable import to_safe_line
+from overweave.fleet.fault import Fault
 from overweave.fleet.networks import list_networks
+from overweave.fleet.places import ContainerPlace, Places
 from overweave.fleet.session import Session
 from overweave.network.planning import pins
 from overweave.remote.facts.docker.attachments import Attachment, inspect_aliases
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import HoldAddresses, RejoinNetwork
-
-from .fault import Fault
-from .places import ContainerPlace, Places
 
 NEARLY_FULL_SHARE = 0.8
 """From this share of a subnet's addresses on, doctor warns."""

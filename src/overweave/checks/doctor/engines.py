@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.core.findings import error, note, warning
+from overweave.fleet.fault import Fault
 from overweave.fleet.interface.lookup import backend_of, list_needs
+from overweave.fleet.places import Places
 from overweave.network.engines import dead_engine, needs, restarts
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.docker.engine import Engine
@@ -14,8 +16,6 @@ from overweave.remote.facts.live import Live
 from overweave.remote.journal import CRASHED, find_logged_causes
 from overweave.remote.steps import Step
 
-from .fault import Fault
-from .places import Places
 from .silent import mark_as_control_effect
 
 DEPLOY_HINT = "`overweave deploy-overlay` fixes this"

@@ -10,6 +10,7 @@ from overweave.checks.preflight.migration import check_no_migration_running
 from overweave.core.errors import raise_refusals
 from overweave.core.findings import findings_to_refusals
 from overweave.core.protocols import Activity
+from overweave.fleet.fault import Checkup, Fault, fold_fault_effects
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.layers import is_lost_peer_error, rank_finding
 from overweave.fleet.session import Session
@@ -22,7 +23,6 @@ from overweave.remote.facts.live import Live
 
 from .checks import run_doctor_checks
 from .endpoints import gather_aliases
-from .fault import Checkup, Fault, fold_fault_effects
 from .fleet_socket import examine_fleet_sockets
 from .lower_layers import find_hanging_host_outages, probe_for_dead_paths
 from .persistence import keep_persistent_faults, needs_recheck

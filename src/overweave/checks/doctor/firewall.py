@@ -6,11 +6,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from overweave.core.findings import Severity, error, warning
+from overweave.fleet.fault import Fault
 from overweave.fleet.layers import DROP_RULE_CHECKS
 from overweave.network.firewall.plans import find_firewall_gaps
 from overweave.remote.facts.live import Live
-
-from .fault import Fault
 
 REPAIR_RULES_HINT = "`overweave repair` writes Overweave's rules there"
 

@@ -10,6 +10,7 @@ from overweave.agent.model.shared_containers import MAX_CONTAINER_BYTES, spans_h
 from overweave.checks.probing.check_agents import AgentClient
 from overweave.core.findings import error
 from overweave.core.printable import to_safe_line
+from overweave.fleet.fault import Fault
 from overweave.fleet.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import abbreviate_names
@@ -18,7 +19,6 @@ from overweave.remote.steps.fleet_socket import RunFleetSocket
 from overweave.remote.steps.monitor import StartMonitor
 
 from .engines import DEPLOY_HINT
-from .fault import Fault
 
 if TYPE_CHECKING:
     from overweave.agent.fleet_socket.socket_state import SocketState

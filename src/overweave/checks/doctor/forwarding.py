@@ -23,15 +23,14 @@ from ipaddress import IPv4Address, IPv4Network
 from overweave.agent.model.segments import FLOOD_MAC
 from overweave.core.findings import error, note
 from overweave.core.ip import is_ipv6
+from overweave.fleet.fault import Fault
 from overweave.fleet.interface.lookup import backend_of
+from overweave.fleet.places import ContainerPlace, Places
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER, Link, Namespace, find_newest_namespace
 from overweave.remote.facts.store.records import NetworkRecord
 from overweave.remote.gossip.islands import find_unseen_peers
 from overweave.remote.steps import FdbRepair, RepairFdb
-
-from .fault import Fault
-from .places import ContainerPlace, Places
 
 DEVICE_DOWN_IMPACT = "its containers reach no other host"
 MISSING_FDB_IMPACT = "packets for it go nowhere (moby#35807)"

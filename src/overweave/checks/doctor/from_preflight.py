@@ -21,12 +21,11 @@ from overweave.checks.preflight import (
 )
 from overweave.checks.preflight.checks import Check
 from overweave.core.findings import Severity
+from overweave.fleet.fault import FAULT_GRACE_SECONDS, Fault
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.layers import Layer, get_check_layer
+from overweave.fleet.places import Places
 from overweave.remote.facts.live import Live
-
-from .fault import FAULT_GRACE_SECONDS, Fault
-from .places import Places
 
 SHARED_PREFLIGHT_CHECKS: tuple[Check, ...] = (
     identity.check_unique_host_names,

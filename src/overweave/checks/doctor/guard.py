@@ -7,15 +7,15 @@ from functools import partial
 
 from overweave.checks.preflight.exposed import EXPOSURE_IMPACT
 from overweave.core.findings import Finding, error, warning
+from overweave.fleet.fault import Fault
 from overweave.fleet.interface.lookup import backend_of
+from overweave.fleet.places import Places
 from overweave.network.guard.plans import GuardNeeds
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.guard import UNIT
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import abbreviate_names
 
-from .fault import Fault
-from .places import Places
 from .tunnel import GUARD_PARTS
 
 CHECK, FIX = "firewall.guard", "`overweave repair` writes the guard"

@@ -14,6 +14,8 @@ from overweave.checks.preflight.forwarding import (
 from overweave.core.command import Change, change_script
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places
 from overweave.network.engines.restarts import RESTART_BY_REPAIR
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.forwarding import BRIDGE_FILTER, format_setting
@@ -23,8 +25,6 @@ from overweave.remote.steps.files import FileStep
 from overweave.remote.steps.remedy import Phase, Remedy
 
 from .engines import plan_engine_restart
-from .fault import Fault
-from .places import Places
 
 
 @frozen

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 
 from overweave.checks.preflight.foreign_vxlan import format_vni_conflict_fix, map_vnis_to_networks
 from overweave.core.findings import error
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places
 from overweave.network.underlay.addresses import get_vxlan_port
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.namespaces import (
@@ -22,8 +24,6 @@ from overweave.remote.facts.net.vxlan_devices import LIBNETWORK_DEVICE_NAME
 from overweave.remote.steps import RemoveVxlan, Step
 
 from .engines import plan_engine_restart
-from .fault import Fault
-from .places import Places
 
 BLOCKED_JOIN_IMPACT = (
     "containers on this host can't join: error creating vxlan interface: file exists (libnetwork#1765)"

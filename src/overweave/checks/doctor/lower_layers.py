@@ -17,6 +17,7 @@ from overweave.core.errors import EngineSilent, Refused, raise_refusals
 from overweave.core.findings import Finding, Outage
 from overweave.core.protocols import Activity
 from overweave.fleet.layers import find_outage_cause, fold_effects, get_caused_outages
+from overweave.fleet.places import locate_containers
 from overweave.fleet.session import Session
 from overweave.network.engines.needs import EngineWaiting
 from overweave.network.tunnel.connections import get_configured_relays
@@ -30,7 +31,6 @@ from overweave.remote.facts.live import Live
 from .checks import TUNNEL_CHECKS
 from .from_preflight import run_preflight_checks
 from .host_traffic import check_host_traffic
-from .places import locate_containers
 
 HANGING_ENGINE = Engine(False, "", False, "the engine hangs", (), frozenset(), frozenset(), (), hangs=True)
 

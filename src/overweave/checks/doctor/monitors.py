@@ -6,7 +6,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from overweave.core.findings import error, warning
+from overweave.fleet.fault import Fault
 from overweave.fleet.interface.lookup import backend_of
+from overweave.fleet.places import Places
 from overweave.network.units.monitor import (
     describe_stopped_monitor,
     get_wanted_monitor,
@@ -19,8 +21,6 @@ from overweave.remote.facts.live import Live
 from overweave.remote.steps import abbreviate_names
 
 from .engines import DEPLOY_HINT
-from .fault import Fault
-from .places import Places
 
 UNWATCHED_IMPACT = "nobody watches its containers, and the other monitors are not healthy"
 

@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.core.findings import warning
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places
 from overweave.network.units.mtu_probing import MTU_PROBING_REASON, list_mtu_probing_repairs
 from overweave.remote.facts.live import Live
-
-from .fault import Fault
-from .places import Places
 
 
 def check_mtu_probing(live: Live, places: Places) -> Iterator[Fault]:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.core.findings import Finding, error, warning
+from overweave.fleet.fault import Fault
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.network_gaps import GapKind, NetworkGap, find_network_gaps
+from overweave.fleet.places import Places
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 
 from .engines import DEPLOY_HINT
-from .fault import Fault
-from .places import Places
 
 CUT_OFF_IMPACT = "its containers don't reach those on other hosts"
 MISSING_IMPACT = "containers can't start on it, or Compose creates a local bridge in its place"

@@ -8,9 +8,8 @@ from dataclasses import replace
 from overweave.core.findings import Severity
 from overweave.core.protocols import Clock
 from overweave.core.waiting import holds_within
+from overweave.fleet.fault import FAULT_GRACE_SECONDS, Fault, fold_fault_effects
 from overweave.fleet.layers import NO_RELAYS, Relays
-
-from .fault import FAULT_GRACE_SECONDS, Fault, fold_fault_effects
 
 RECHECK_INTERVAL_SECONDS = 0.3
 CHANGING_ERROR_SECONDS = 20.0

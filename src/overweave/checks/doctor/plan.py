@@ -9,6 +9,7 @@ from typing import Any
 
 from overweave.core.findings import Severity
 from overweave.core.grouping import group_by_key
+from overweave.fleet.fault import Checkup, Fault
 from overweave.fleet.interface.advertise import ENGINE_PORT
 from overweave.fleet.interface.lookup import backend_of
 from overweave.network.planning.gateway_bridge import prepend_bridge_creation
@@ -16,8 +17,6 @@ from overweave.remote.facts.live import Live
 from overweave.remote.facts.system.before import REJOIN_FILE
 from overweave.remote.steps import PassGate, Plan, RemoveFile, RestartEngine, Stage, Step, make_plan
 from overweave.remote.steps.remedy import Phase
-
-from .fault import Checkup, Fault
 
 FOUNDATION_PHASES = (Phase.KERNEL, Phase.AGENTS, Phase.FIREWALL, Phase.TUNNELS)
 """Each gets a round of its own: until it is done, all else on a host looks broken, and may be sound."""

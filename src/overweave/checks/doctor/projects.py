@@ -12,13 +12,13 @@ from overweave.core.declared_networks import BRIDGE
 from overweave.core.findings import error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
+from overweave.fleet.fault import Fault
 from overweave.fleet.networks import list_networks
+from overweave.fleet.places import Places
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import abbreviate_names
 
-from .fault import Fault
 from .networks import CUT_OFF_IMPACT
-from .places import Places
 
 
 def check_undeployed_networks(live: Live, places: Places) -> Iterator[Fault]:

@@ -14,13 +14,12 @@ from overweave.agent.runtime.proxies import LABEL_PREFIXES, TRAEFIK, recognize_p
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import abbreviate_names
-
-from .fault import Fault
-from .places import Places
 
 GO_BETWEEN = re.compile(r"sock|docker[-_]?proxy|socat", re.IGNORECASE)
 ROUTER_RULE = re.compile(r"traefik\.((?:http|tcp)\.routers\.[^.]+)\.rule", re.IGNORECASE)

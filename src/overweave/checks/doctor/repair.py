@@ -12,6 +12,7 @@ from overweave.core.errors import Interrupted, OverweaveError, UsageError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
 from overweave.fleet.converge import NotConverged, converge
+from overweave.fleet.fault import Checkup
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.session import Session
 from overweave.network.planning.abandoned import plan_readmission
@@ -28,7 +29,6 @@ from overweave.remote.steps import (
 from overweave.remote.steps.remedy import Phase
 
 from .examine import examine
-from .fault import Checkup
 from .plan import plan_repair, split_by_interruption
 
 SLOW_PROMPT_SECONDS = 1.0

@@ -8,9 +8,8 @@ from dataclasses import replace
 from overweave.core.errors import EngineSilent
 from overweave.core.findings import Finding, Outage, error
 from overweave.core.not_asked import UnreachableHosts, advise_on_removal
+from overweave.fleet.fault import Fault, fold_fault_effects
 from overweave.network.engines.needs import EngineWaiting
-
-from .fault import Fault, fold_fault_effects
 
 LEADER_CHECK, BACKUPS_CHECK = "store.leader", "store.backups"
 UNLISTED_ENGINE_CHECKS = ("nodes.strangers", "endpoints.unseen", "swarm.others")

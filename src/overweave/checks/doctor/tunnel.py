@@ -7,6 +7,8 @@ from dataclasses import replace
 
 from overweave.core.findings import Finding, Outage, error, warning
 from overweave.core.printable import to_safe_line
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places
 from overweave.network.tunnel.connections import has_endpoint_moved
 from overweave.network.tunnel.move import list_unrouted_hosts
 from overweave.network.tunnel.phases import render_tunnel_files
@@ -16,9 +18,6 @@ from overweave.remote.facts.installed.tunnel import GUARD, GUARD_UNIT, INTERFACE
 from overweave.remote.facts.installed.tunnel_detour import MIN_RULE_PRIORITY, TunnelBypass
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import InstallTunnel, abbreviate_names
-
-from .fault import Fault
-from .places import Places
 
 DEPLOY_COMMAND, REPAIR_HINT = "`overweave deploy-overlay`", "`overweave repair` starts the tunnel again"
 CUT_OFF_IMPACT = "no packet of the overlay passes between them"

@@ -15,7 +15,6 @@ from overweave.backends.cluster_store.doctor.repair import group_lost_host_steps
 from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
 from overweave.checks.doctor import examine
 from overweave.checks.doctor.endpoints import RETURNING_HOST_HINT
-from overweave.checks.doctor.fault import Checkup
 from overweave.checks.doctor.plan import list_unfixable_errors
 from overweave.checks.doctor.repair import RepairOutcome
 from overweave.checks.doctor.silent import add_silent_host_faults
@@ -30,6 +29,7 @@ from overweave.cli.report.placements import projects_to_json, render_projects
 from overweave.core.errors import UsageError
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.wording import format_count, split_comma_list
+from overweave.fleet.fault import Checkup
 from overweave.operations.model import Proposal
 from overweave.operations.repair import Diagnosis, Repair
 from overweave.projects.check.placements import add_address_faults, add_service_faults

@@ -18,7 +18,6 @@ from overweave.backends.cluster_store.backup.file import (
 from overweave.backends.cluster_store.backup.format import Backup
 from overweave.backends.cluster_store.backup.restore import RestoreResult
 from overweave.backends.cluster_store.gather import gather_for_store
-from overweave.checks.doctor.fault import Checkup
 from overweave.checks.proof.matrix import Matrix
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
@@ -26,6 +25,7 @@ from overweave.cli.execution.options import CHANGING, READING, Options, exit_unl
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.sections import Section
 from overweave.cli.report import data, findings_text, store_data, store_text, text
+from overweave.fleet.fault import Checkup
 from overweave.fleet.session import Session
 from overweave.operations.model import Proposal
 from overweave.operations.store import RebuildStore, RestoreStore

@@ -8,11 +8,11 @@ from dataclasses import replace
 from overweave.backends.choice import FleetBackendSupport
 from overweave.backends.cluster_store.steps.store_keys import PutKeys
 from overweave.backends.routed.steps.policy import SetPolicy
-from overweave.checks.doctor.fault import Checkup, Fault
 from overweave.checks.probing.verdict import Verdict
 from overweave.checks.proof.matrix import Cause, Matrix, PairResult
 from overweave.checks.status import State
 from overweave.core.findings import Finding, Preflight
+from overweave.fleet.fault import Checkup, Fault
 from overweave.fleet.layers import get_check_layer
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.system.audit_log import AuditEntry, AuditLog

@@ -23,7 +23,7 @@ from .truncation import (
 )
 
 if TYPE_CHECKING:
-    from overweave.checks.doctor.fault import Checkup
+    from overweave.fleet.fault import Checkup
 
 MAX_EFFECTS = 5
 SEVERITY_STYLES = {Severity.ERROR: "bold red", Severity.WARNING: "yellow", Severity.NOTE: "dim"}

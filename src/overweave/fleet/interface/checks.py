@@ -11,9 +11,9 @@ from overweave.core.frozen import frozen
 from overweave.remote.steps import Plan, Step
 
 if TYPE_CHECKING:
-    from overweave.checks.doctor.fault import Fault
-    from overweave.checks.doctor.places import Places
     from overweave.core.model import Fleet
+    from overweave.fleet.fault import Fault
+    from overweave.fleet.places import Places
     from overweave.fleet.session import Session
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.live import Live

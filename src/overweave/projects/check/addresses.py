@@ -8,11 +8,11 @@ from dataclasses import replace
 from shlex import quote
 
 from overweave.agent.project.addresses.requests import survey_addresses
-from overweave.checks.doctor.fault import Fault
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import join_first_items
+from overweave.fleet.fault import Fault
 from overweave.fleet.session import Session
 from overweave.projects.addresses.decisions import AddressDecisions, AddressScope
 from overweave.projects.addresses.fleet import FleetAddresses

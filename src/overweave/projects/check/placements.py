@@ -10,9 +10,9 @@ from overweave.agent.model.host_health import REDUNDANCY
 from overweave.agent.model.placement import (
     STATE_FOLDER,
 )
-from overweave.checks.doctor.fault import Checkup, Fault
 from overweave.core.command import query
 from overweave.core.findings import Finding, Severity
+from overweave.fleet.fault import Checkup, Fault
 from overweave.fleet.layers import rank_finding
 from overweave.fleet.session import Session
 

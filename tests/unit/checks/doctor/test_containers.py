@@ -8,7 +8,7 @@ import pytest
 from tests.unit.checks.doctor.swarmed import SwarmOverlay
 
 from overweave.checks.doctor.containers import check_detached_containers
-from overweave.checks.doctor.places import locate_containers
+from overweave.fleet.places import locate_containers
 from overweave.remote.facts.docker.engine import Container
 
 

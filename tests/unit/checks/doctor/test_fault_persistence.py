@@ -7,9 +7,9 @@ from itertools import cycle
 import pytest
 from tests.contract.fakes import FakeClock
 
-from overweave.checks.doctor.fault import Fault
 from overweave.checks.doctor.persistence import keep_persistent_faults
 from overweave.core.findings import error, note
+from overweave.fleet.fault import Fault
 
 STALE = Fault(error("endpoints.stale", "a"), moment=10.0)
 FDB_FAULT = Fault(error("rows.vtep", "b"))

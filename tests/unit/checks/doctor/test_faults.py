@@ -31,7 +31,7 @@ from tests.unit.checks.doctor.overlay import (
 from overweave.backends.cluster_store.doctor.records import MAX_VALUE_BYTES
 from overweave.backends.cluster_store.facts.backups import parse_backup_name
 from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
-from overweave.checks.doctor.places import list_containers_to_inspect
+from overweave.fleet.places import list_containers_to_inspect
 from overweave.remote.facts.net.namespaces import Namespace
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.steps import (

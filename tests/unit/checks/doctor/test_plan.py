@@ -22,9 +22,9 @@ from tests.unit.checks.doctor.test_faults import NETWORK, add_duplicate_address,
 from overweave.backends.cluster_store.doctor.repair import group_lost_host_steps
 from overweave.backends.routed.steps.routed import RunRouted
 from overweave.checks.doctor.checks import run_doctor_checks
-from overweave.checks.doctor.fault import Fault
 from overweave.checks.doctor.plan import plan_repair, split_by_interruption
 from overweave.core.findings import error
+from overweave.fleet.fault import Fault
 from overweave.remote.facts.net.namespaces import Namespace
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.steps import (

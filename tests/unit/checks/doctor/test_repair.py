@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from overweave.checks.doctor.fault import Checkup
 from overweave.checks.doctor.repair import repair_in_rounds
 from overweave.core.errors import EngineError, Interrupted, UsageError
+from overweave.fleet.fault import Checkup
 from overweave.remote.steps import Plan, RejoinNetwork, RepairFdb, Stage, make_plan
 
 FDB_STAGE = Stage("rows", (RepairFdb("host1", "rows", "n", "1-a", "vxlan0"),))

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
-from overweave.checks.doctor.fault import Fault
 from overweave.checks.doctor.silent import add_silent_host_faults
 from overweave.core.errors import LoginProblem, Unreachable
 from overweave.core.findings import error, warning
 from overweave.core.not_asked import UnreachableHosts
+from overweave.fleet.fault import Fault
 
 HOST2_UNREACHABLE = UnreachableHosts(
     ("host1", "host2"), {"host2": Unreachable("no answer", hint="is the host up?")}

@@ -9,10 +9,10 @@ import sys
 import pytest
 
 from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
-from overweave.checks.doctor.fault import Checkup, Fault
 from overweave.cli.commands import doctor
 from overweave.core.errors import UsageError
 from overweave.core.findings import error
+from overweave.fleet.fault import Checkup, Fault
 
 STEPS = tuple(DisconnectEndpoint("host1", "", n * 64, f"app{n}", "a", "overweave", "10.0.0.13") for n in "12")
 FOUND = Checkup(("host1",), tuple(Fault(error("endpoints.stale", ""), (step,)) for step in STEPS), 0.0)

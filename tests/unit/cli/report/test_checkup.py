@@ -14,12 +14,12 @@ from tests.unit.checks.doctor.overlay import (
     vtep,
 )
 
-from overweave.checks.doctor.fault import Checkup
 from overweave.checks.doctor.plan import plan_repair
 from overweave.cli.report import data, findings_text
 from overweave.cli.report.terminal import SafeConsole
 from overweave.core.errors import UsageError
 from overweave.core.findings import warning
+from overweave.fleet.fault import Checkup
 from overweave.remote.apply.fleet_context import Done
 
 

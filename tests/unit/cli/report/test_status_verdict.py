@@ -9,13 +9,13 @@ from tests.golden.site import Site
 from tests.golden.test_plans import make_deployed_site
 from tests.unit.checks.test_status import deploy_swarm_site, summarize_site, summarize_with_nodes
 
-from overweave.checks.doctor.fault import Checkup, Fault
 from overweave.checks.doctor.plan import list_unfixable_errors
 from overweave.checks.status import summarize
 from overweave.cli.report.status_verdict import format_status_verdict
 from overweave.core.errors import Unreachable
 from overweave.core.findings import error, warning
 from overweave.core.not_asked import UnreachableHosts
+from overweave.fleet.fault import Checkup, Fault
 from overweave.remote.steps import Plan, RestartEngine, Stage
 
 

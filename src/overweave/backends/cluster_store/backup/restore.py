@@ -11,12 +11,12 @@ from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.rebuild.rebuild import gather_and_plan_rebuild, write_lost_records
 from overweave.checks.doctor import examine
 from overweave.checks.doctor import repair as doctor_repair
-from overweave.checks.doctor.fault import Checkup
 from overweave.checks.doctor.repair import RepairOutcome
 from overweave.core.errors import FleetError, Refused, UsageError, raise_refusals
 from overweave.core.findings import Finding, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.deploy import changes
+from overweave.fleet.fault import Checkup
 from overweave.fleet.session import Session
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.steps import Plan

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator
 
 from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
 from overweave.checks.doctor.endpoints import RETURNING_HOST_HINT, has_pin, make_rejoin_step
-from overweave.checks.doctor.fault import Fault
-from overweave.checks.doctor.places import Places
 from overweave.core.findings import error, note
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.store.records import EndpointRecord
 from overweave.remote.steps import HoldAddresses

@@ -10,9 +10,9 @@ from overweave.backends.cluster_store.facts.peer_table import parse_peer_table
 from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft
 from overweave.checks.doctor import forwarding
 from overweave.checks.doctor.engines import plan_engine_restart
-from overweave.checks.doctor.fault import Fault
-from overweave.checks.doctor.places import Places
 from overweave.core.findings import Finding, error, note
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.namespaces import find_newest_namespace
 from overweave.remote.facts.store.records import NetworkRecord

@@ -10,9 +10,9 @@ from overweave.backends.cluster_store.certificates import RENEW_DAYS, Issuer
 from overweave.backends.cluster_store.facts.backup_timer import SERVICE, UNIT, BackupUnit
 from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.host_facts import StoreHost
-from overweave.checks.doctor.fault import Fault
-from overweave.checks.doctor.places import Places
 from overweave.core.findings import Finding, error, warning
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places
 from overweave.remote.facts.live import Live
 
 CA_WARNING_DAYS = 365

@@ -9,9 +9,9 @@ from overweave.backends.cluster_store.connection import make_store_client
 from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.facts.records import parse_records
 from overweave.checks.doctor.endpoints import report_pool_usage
-from overweave.checks.doctor.fault import Fault
-from overweave.checks.doctor.places import Places, list_containers_to_inspect
 from overweave.core.findings import warning
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places, list_containers_to_inspect
 from overweave.fleet.session import Session
 from overweave.remote.facts.live import Live, inspect_endpoint_ids
 from overweave.remote.facts.store import records as store_records

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 from overweave.backends.cluster_store.steps.endpoints import DisconnectEndpoint
 from overweave.checks.doctor.endpoints import plan_address_reservation
-from overweave.checks.doctor.fault import Fault
-from overweave.checks.doctor.places import locate_containers
 from overweave.core.grouping import group_by_key
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import locate_containers
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
     AwaitLeader,

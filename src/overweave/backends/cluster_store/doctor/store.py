@@ -8,9 +8,9 @@ from urllib.parse import urlsplit
 from overweave.backends.cluster_store import store_agent
 from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.checks.doctor.engines import DEPLOY_HINT, plan_engine_restart
-from overweave.checks.doctor.fault import Fault
-from overweave.checks.doctor.places import Places
 from overweave.core.findings import error, warning
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places
 from overweave.remote.facts.docker.docker_unit import STORE_FLAG, DockerUnit
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.namespaces import belongs_to_overlay

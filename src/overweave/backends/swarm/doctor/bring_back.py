@@ -15,9 +15,9 @@ from overweave.backends.swarm.strays import (
     find_stray_hosts,
     recover_attachments,
 )
-from overweave.checks.doctor.fault import Fault
 from overweave.core.declared_networks import COMPOSE_LABEL
 from overweave.core.findings import Outage
+from overweave.fleet.fault import Fault
 from overweave.fleet.layers import get_caused_outages
 from overweave.fleet.session import Session
 from overweave.network.planning.gateway_bridge import prepend_bridge_creation

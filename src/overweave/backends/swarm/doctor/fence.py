@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from overweave.checks.doctor.fault import Fault
-from overweave.checks.doctor.places import Places
 from overweave.core.findings import error, warning
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places
 from overweave.network.planning.fence import list_fence_repairs
 from overweave.remote.facts.live import Live
 

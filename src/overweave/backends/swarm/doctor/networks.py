@@ -10,11 +10,11 @@ from ipaddress import IPv4Network
 from overweave.backends.swarm.ingress import INGRESS_REMOVAL_SECONDS, check_leftover_ingress, find_ingress_ids
 from overweave.backends.swarm.overlay_state import EngineOverlayState, gather_engine_overlay_state
 from overweave.checks.doctor.endpoints import is_swarm_anchor, make_rejoin_step, report_pool_usage
-from overweave.checks.doctor.fault import Fault
-from overweave.checks.doctor.places import Places
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
+from overweave.fleet.fault import Fault
+from overweave.fleet.places import Places
 from overweave.fleet.session import Session
 from overweave.network.engines.restarts import make_restart_step
 from overweave.remote.facts.base.parsing import normalize_ipv4

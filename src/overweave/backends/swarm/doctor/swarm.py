@@ -13,13 +13,13 @@ from overweave.backends.swarm.preflight.swarm_nodes import UNAVAILABLE_IMPACT, d
 from overweave.backends.swarm.status import describe_unlisted
 from overweave.backends.swarm.strays import StrayKind, find_stray_hosts
 from overweave.checks.doctor.engines import DEPLOY_HINT
-from overweave.checks.doctor.fault import Fault
-from overweave.checks.doctor.places import Places
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.errors import Refused
 from overweave.core.findings import error, note, warning
 from overweave.core.printable import to_safe_line
+from overweave.fleet.fault import Fault
 from overweave.fleet.networks import focus_on_network, list_networks
+from overweave.fleet.places import Places
 from overweave.network.engines.dead_engine import get_fatal_log_line
 from overweave.network.engines.restarts import make_restart_step
 from overweave.network.planning.anchor import find_anchors

@@ -12,8 +12,8 @@ from tests.unit.checks.doctor.overlay import Overlay
 from overweave.backends.cluster_store.certificates import parse_certificate
 from overweave.backends.cluster_store.doctor.maintenance import check_certificate_expiry
 from overweave.backends.cluster_store.facts.cluster import ClusterFacts
-from overweave.checks.doctor.places import locate_containers
 from overweave.core.findings import Severity
+from overweave.fleet.places import locate_containers
 
 
 def list_findings_after_days(days, change=lambda issuer: issuer):

@@ -9,8 +9,8 @@ from tests.unit.checks.doctor.swarmed import NETWORK, SwarmOverlay, make_swarm_a
 
 from overweave.backends.swarm.doctor.networks import check_attachments
 from overweave.checks.doctor.endpoints import check_duplicate_addresses
-from overweave.checks.doctor.places import locate_containers
 from overweave.core.model import ANCHOR_LABEL
+from overweave.fleet.places import locate_containers
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.swarm.contents import ContainerAttachment, SwarmContents
 

@@ -6,8 +6,8 @@ import pytest
 from tests.unit.checks.doctor.swarmed import SwarmOverlay
 
 from overweave.backends.swarm.doctor.fence import check_fences
-from overweave.checks.doctor.places import locate_containers
 from overweave.core.findings import Severity
+from overweave.fleet.places import locate_containers
 from overweave.network.planning.fence import (
     RemoveFence,
     plan_fence_opening,

@@ -8,7 +8,7 @@ import pytest
 from tests.unit.checks.doctor.swarmed import SwarmOverlay
 
 from overweave.backends.swarm.doctor import networks
-from overweave.checks.doctor.places import locate_containers
+from overweave.fleet.places import locate_containers
 from overweave.remote.facts.docker.engine import parse_network
 from overweave.remote.steps import RestartEngine
 

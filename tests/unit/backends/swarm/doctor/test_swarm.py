@@ -20,10 +20,10 @@ from tests.unit.checks.doctor.swarmed import (
 
 from overweave.backends.swarm.doctor import swarm
 from overweave.checks.doctor.checks import run_doctor_checks
-from overweave.checks.doctor.fault import FAULT_GRACE_SECONDS
 from overweave.checks.doctor.plan import plan_repair
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.findings import Severity
+from overweave.fleet.fault import FAULT_GRACE_SECONDS
 from overweave.remote.facts.net.namespaces import Namespace
 from overweave.remote.facts.store.records import EndpointRecord
 from overweave.remote.facts.swarm.certificate import NodeCertificate

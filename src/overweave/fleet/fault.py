@@ -8,8 +8,9 @@ from dataclasses import replace
 from overweave.core.findings import Finding, Severity
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
-from overweave.fleet import layers
 from overweave.remote.steps import Step
+
+from . import layers
 
 FAULT_GRACE_SECONDS = 2.0
 """For how many seconds most things may look wrong before they are reported: a container starts or stops in
