@@ -1,7 +1,4 @@
-"""How tasks meet hosts: a cluster task once for the whole ``-H`` list, any other once per host.
-
-Users' fabric.yaml files name `FleetExecutor` in ``tasks.executor_class``.
-"""
+"""How tasks meet hosts: a cluster task once for the whole ``-H`` list, any other once per host."""
 
 from __future__ import annotations
 
@@ -105,9 +102,7 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
     ) -> None:
         default = getattr(inspect.signature(body).parameters.get("options"), "default", None)
         self.shared = default if isinstance(default, Options) else None
-        # Runbooks for earlier versions say `only_looks`.
-        self.read_only = kwargs.pop("only_looks", read_only)
-        self.section, self.featured = section, featured
+        self.read_only, self.section, self.featured = read_only, section, featured
         self.reports_steps = reports_steps
         parameters = inspect.signature(body).parameters
         self.groups = {name: parameters[name].default for name in groups}

@@ -1,4 +1,4 @@
-"""The steps of the runbooks for hosts that are no tasks: a reboot, and a command that reads a file."""
+"""The steps of the runbooks for hosts that are no tasks: a reboot, and the check of a backup."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ from overweave.core.waiting import SystemClock, wait_until
 from overweave.fleet.session import connect
 from overweave.operations.maintenance import Reboot, Recovery
 from overweave.projects.backups import check
-from overweave.projects.daily.console import run_in_container
 from overweave.projects.daily.downtime import survey_answering_projects
 from overweave.remote.steps.maintenance import REBOOT_MARK
 
@@ -23,10 +22,7 @@ from .executor import FleetContext
 from .operations import perform_operation
 from .options import HOSTS, make_runbook_options
 from .progress import Progress
-from .projects import Selection
 from .runner import find_fleet_host, start_run
-from .running_projects import choose_container, list_service_rows
-from .session import confirm
 
 REJOIN_SECONDS = 180.0
 
@@ -84,32 +80,3 @@ def require_backup(file: str, command: str, *, skip_check: bool = False) -> None
     """Raise `UsageError` unless a backup is whole, as far as its format tells, and there is a command that
     restores it."""
     check.require_backup(file, command, skip_check=skip_check, show=partial(Progress(), ""))
-
-
-def feed_service(
-    c: FleetContext,
-    service: str,
-    command: str,
-    file: str,
-    inventory: str | None = None,
-    *,
-    yes: bool = False,
-    skip_backup_check: bool = False,
-) -> None:
-    """Run a shell command in a service's container, with a file of this machine as its input."""
-    require_backup(file, command, skip_check=skip_backup_check)
-    project, _, service = service.rpartition("/")
-    with (
-        start_run(c, replace(HOSTS, inventory=inventory), skip_unreachable=True) as run,
-        open(file, "rb") as source,
-    ):
-        rows = list_service_rows(run, Selection(None, project, None), service, "")
-        row = choose_container([row for row in rows if row.state == "running"], 1, service, "")
-        confirm(f"This gives {file} to `{command}` in {row.name} on {row.host}.", yes=yes)
-        words = ["exec", "-i", row.name, "sh", "-c", command]
-        if status := run_in_container(
-            run.session, row.host, "", words, {}, terminal=False, source=source.fileno()
-        ):
-            raise OverweaveError(
-                f"`{command}` has exited with {status}", host=row.host, hint="its message is above"
-            )

@@ -83,9 +83,6 @@ def open_session(
     from overweave.fleet.session import connect
     from overweave.network.engines.needs import guard_engine_needs
 
-    # Runbooks for earlier versions have other names for these two.
-    read_only = changes.pop("only_looks", read_only)
-    skip_unreachable = changes.pop("goes_on", skip_unreachable)
     progress = progress or Progress()
     wanted = load_task_fleet(c, inventory, progress, **changes) if among is None else among
     if pending := output_files.PENDING_REPORTS.get():
@@ -123,10 +120,6 @@ def open_session(
             opened.read_only(lambda: stack.enter_context(opened.locked(run, wait_lock, changes=exclusive)))
         stack.enter_context(guard_engine_needs(opened))
         yield opened
-
-
-session = open_session
-"""The name of `open_session` in runbooks."""
 
 
 def load_task_fleet(c: FleetContext, inventory: str | None, progress: Progress, **changes: Any) -> Fleet:

@@ -47,15 +47,13 @@ def run_in_container(
     variables: Mapping[str, str],
     *,
     terminal: bool,
-    source: int = 0,
 ) -> int:
-    """Run `docker exec` with this program's input and output, and return its exit
-    code. ``source`` is the file descriptor of the input."""
+    """Run `docker exec` with this program's input and output, and return its exit code."""
     size = list(os.get_terminal_size()) if terminal else None
     with RemoteProject(project).open(
         session, host, attach_docker, list(words), size, dict(variables)
     ) as request:
-        return _attach_streams(request, source, terminal=terminal)
+        return _attach_streams(request, terminal=terminal)
 
 
 def run_one_off(
@@ -85,12 +83,12 @@ def run_one_off(
             request.send_streams(
                 (one_off.files[path].read_chunks() for path in request.expect(NEED)), "files"
             )
-        return _attach_streams(request, 0, terminal=terminal)
+        return _attach_streams(request, terminal=terminal)
 
 
-def _attach_streams(request: Request[int], source: int, *, terminal: bool) -> int:
+def _attach_streams(request: Request[int], *, terminal: bool) -> int:
     with _hand_over_terminal(request) if terminal else contextlib.nullcontext():
-        threading.Thread(target=_pass_input, args=(request, source), daemon=True).start()
+        threading.Thread(target=_pass_input, args=(request,), daemon=True).start()
         while (frame := request.receive())[0] != ANSWER:
             stream = sys.stdout.buffer if frame[0] == DATA else sys.stderr.buffer
             stream.write(frame[1])
@@ -98,9 +96,9 @@ def _attach_streams(request: Request[int], source: int, *, terminal: bool) -> in
     return int(frame[1])
 
 
-def _pass_input(request: Request[int], source: int) -> None:
+def _pass_input(request: Request[int]) -> None:
     with contextlib.suppress(OSError):
-        while (chunk := os.read(source, CHUNK_BYTES)) and request.send(DATA, chunk):
+        while (chunk := os.read(0, CHUNK_BYTES)) and request.send(DATA, chunk):
             pass
     request.send(END)
 
