@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
-from overweave.checks.proof.matrix import Matrix
 from overweave.checks.proof.proof_record import forget_proofs
 from overweave.core.errors import raise_refusals
 from overweave.fleet.interface.removal import Dead, RemovalInterface
@@ -12,9 +9,6 @@ from overweave.fleet.session import Session
 from overweave.network.planning import network_in_use
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
-
-from .changes import proven
-from .run import deploy
 
 
 class Removal(RemovalInterface):
@@ -29,12 +23,3 @@ class Removal(RemovalInterface):
         raise_refusals(network_in_use.check_network_unused(facts))
         dead.refuse_unless_gone(facts)
         return dead.teardown(facts, alone=True)
-
-    def readdress(self, session: Session, name: str, before: Callable[[Plan], object]) -> tuple[Plan, Matrix]:
-        """Give the host ``name`` its new advertised address by deploying again. Return the applied plan and
-        the connectivity test's result.
-
-        ``before`` is called with the plan before anything changes.
-        """
-        done = deploy(session, before=before)
-        return done.plan, done.matrix or proven(session, done.facts)

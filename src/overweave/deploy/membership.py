@@ -15,6 +15,7 @@ from overweave.checks.proof.matrix import Matrix
 from overweave.checks.proof.proof_record import find_unproven_networks
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.model import ALL_AT_ONCE, Host
+from overweave.core.not_asked import NAME_ALL_HOSTS
 from overweave.fleet.converge import converge
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.networks import list_anchored_networks
@@ -60,8 +61,8 @@ def plan_add_hosts(
     if after:
         facts = backend_of(facts.fleet).removal.facts_after(facts, after)
         # The dead host seems to be left out of a change of all members. The next plan judges that anew.
-        left_out = ("network.members", f"tunnel.{backend_of(facts.fleet).traits.noun}")
-        checked = replace(checked, findings=tuple(f for f in checked.findings if f.check not in left_out))
+        findings = tuple(found for found in checked.findings if not found.fix.startswith(NAME_ALL_HOSTS))
+        checked = replace(checked, findings=findings)
     plan = build_deployment_plan(
         session, facts, checked=checked, about=names, replace_network=replace_network
     )
@@ -146,7 +147,7 @@ def _add_firewall_stages(session: Session, facts: FleetFacts, plan: Plan, name: 
     """
     if facts.fleet.open_firewall:
         staying = {*facts.fleet.names} - {name}
-        fleet = backend_of(facts.fleet).removal.roles_after(facts.fleet, plan).only(staying)
+        fleet = backend_of(facts.fleet).roles_after(facts.fleet, plan).only(staying)
         facts_after = gather_firewall_rules(session, facts.with_fleet(fleet))
         opened = firewall.plan_firewall_opening(facts_after)
         closed = firewall.plan_firewall_closing(
@@ -247,7 +248,7 @@ def prove_remaining_hosts(session: Session, names: Collection[str], applied: Pla
     The test is skipped if a network is missing, or if nothing changed and this state has passed before.
     """
     backend = backend_of(session.fleet)
-    remaining = session.with_fleet(backend.removal.roles_after(session.fleet, applied).only(names))
+    remaining = session.with_fleet(backend.roles_after(session.fleet, applied).only(names))
     facts = gather_facts(remaining)
     if backend.plan_deploy(facts, ALL_AT_ONCE):
         session.progress(

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
+from overweave.backends.routed.removal import plan_switch_to_vxlan
+from overweave.backends.swarm.replace_address import apply_address_change, plan_address_change
 from overweave.checks.gather import gather_facts
-from overweave.checks.preflight.encryption import check_public_traffic_encrypted
 from overweave.checks.preflight.migration import check_no_migration_running
 from overweave.checks.proof.matrix import Matrix
 from overweave.checks.proof.proof_target import refuse_without_network
@@ -16,6 +17,7 @@ from overweave.core.frozen import frozen
 from overweave.core.model import Batch, Fleet
 from overweave.deploy import changes
 from overweave.deploy.open_firewalls import gather_firewall_rules
+from overweave.deploy.run import deploy
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.session import Session
 from overweave.network.firewall.plans import plan_firewall_closing, plan_firewall_opening
@@ -25,7 +27,8 @@ from overweave.network.tunnel.default import plan_remembering_decline
 from overweave.network.tunnel.move import plan_move_out_of_tunnel
 from overweave.network.tunnel.phases import plan_tunnel_removal
 from overweave.network.underlay.addresses import choose_underlay_addresses
-from overweave.network.underlay.public_paths import select_public_addresses
+from overweave.network.underlay.members import find_member_addresses
+from overweave.network.underlay.public_paths import has_ipsec, select_public_addresses
 from overweave.network.underlay.tunnel_interface import get_tunnel_ips
 from overweave.network.units import monitor
 from overweave.remote.facts.fleet import FleetFacts
@@ -77,7 +80,8 @@ def plan_leave_tunnel(session: Session, facts: FleetFacts, batch: Batch) -> Tunn
     once. Raises `Refused` for everything that prevents the change.
     """
     if not facts.fleet.tunnel:
-        decline = plan_remembering_decline(facts) if any(check_public_traffic_encrypted(facts)) else Plan()
+        main = find_existing_overlay(facts)
+        decline = _plan_decline(facts) if main and not has_ipsec(facts, main.options) else Plan()
         return TunnelExit(facts, (decline, plan_tunnel_removal(facts, facts.fleet.names)))
     raise_refusals(findings_to_refusals(check_no_migration_running(facts)))
     require_all_peers_named(facts)
@@ -94,16 +98,23 @@ def _plan_phases(session: Session, facts: FleetFacts, batch: Batch) -> tuple[Pla
     They are separate because the traffic change can be rolled back only while the tunnel exists.
     """
     monitors = monitor.plan_monitor_readdress(facts, leaves_tunnel=True)
-    # On a private network there is no default to decline, and a first public host is a new question.
-    addresses = {name: own.address for name, own in choose_underlay_addresses(facts)[0].items()}
-    decline = plan_remembering_decline(facts) if select_public_addresses(addresses) else Plan()
-    removal = plan_tunnel_removal(facts, facts.fleet.names)
-    parts = (plan_move_out_of_tunnel(facts, batch), monitors, decline, removal)
+    move = plan_move_out_of_tunnel(facts, batch, plan_switch_to_vxlan(facts))
+    parts = (move, monitors, _plan_decline(facts), plan_tunnel_removal(facts, facts.fleet.names))
     if not facts.fleet.open_firewall:
         return parts
     facts_without_tunnel = gather_firewall_rules(session, facts.with_fleet(replace(facts.fleet, tunnel=None)))
     opened = plan_firewall_opening(facts_without_tunnel)
     return opened, *parts, plan_firewall_closing(facts_without_tunnel, opened)
+
+
+def _plan_decline(facts: FleetFacts) -> Plan:
+    """Plan that the hosts remember a declined tunnel, if the overlay's members have public addresses.
+
+    On a private network there is no default to decline, and a first public host is a new question.
+    """
+    members, underlay = find_member_addresses(facts), choose_underlay_addresses(facts)[0]
+    addresses = {name: own.address for name, own in underlay.items() if name in members}
+    return plan_remembering_decline(facts) if select_public_addresses(addresses) else Plan()
 
 
 def _check_direct_reachability(facts: FleetFacts) -> list[Refused]:
@@ -143,10 +154,10 @@ def leave_tunnel(
         session.progress("", f"the network keeps its size: write `mtu: {mtu}` into the inventory afterwards")
         session.continue_with(replace(session.fleet, network=replace(network, mtu=mtu)))
     stages: list[Stage] = []
-    readdress_all = facts.fleet.tunnel and backend_of(facts.fleet).removal.plan_readdress_all(facts)
-    for name in () if readdress_all else list_hosts_to_readdress(facts):
+    moves_at_once = facts.fleet.tunnel and plan_switch_to_vxlan(facts)
+    for name in () if moves_at_once else list_hosts_to_readdress(facts):
         session.continue_with(_with_own_address(session.fleet, name))
-        plan, matrix = backend_of(session.fleet).removal.readdress(session, name, before_apply)
+        plan, matrix = _readdress_host(session, name, before_apply)
         stages += plan.stages
         if matrix.failed:
             return Plan(tuple(stages)), matrix
@@ -157,6 +168,20 @@ def leave_tunnel(
     session.continue_with(replace(session.fleet, tunnel=None))
     changes.update_guards(session, gone=get_tunnel_ips(facts).values() if facts.fleet.tunnel else ())
     return Plan(tuple(stages)), None
+
+
+def _readdress_host(
+    session: Session, name: str, before_apply: Callable[[Plan], object]
+) -> tuple[Plan, Matrix]:
+    """Give a host the address that a deployment would choose now, and return the plan with its proof. A
+    swarm's node has to join again for that."""
+    if not session.fleet.in_swarm:
+        done = deploy(session, before=before_apply)
+        return done.plan, done.matrix or changes.proven(session, done.facts)
+    plan = plan_address_change(session, gather_facts(session), name)
+    before_apply(plan)
+    apply_address_change(session, plan, name)
+    return plan, changes.proven(session, session.found)
 
 
 def _with_own_address(fleet: Fleet, name: str) -> Fleet:

@@ -13,7 +13,6 @@ from overweave.core.model import DEFAULT_STORE_IMAGES, Fleet
 from overweave.fleet.interface.traits import Traits, Words
 from overweave.fleet.session import Session
 from overweave.network.driver.backend import OverlayDriverBackend
-from overweave.network.underlay.addresses import require_advertise_addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -107,10 +106,6 @@ class ClusterStoreBackend(OverlayDriverBackend):
         refuse_without_consul(session.fleet)
         require_ca_rotatable(facts)
         session.remember(facts.with_part(ClusterFacts, next_ca=certificates.generate_ca(certificates.now())))
-
-    def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
-        """Return the gossip address of each engine, by host."""
-        return {name: advertise.address for name, advertise in require_advertise_addresses(facts).items()}
 
     def write_proofs(self, session: Session, records: Mapping[str, bytes]) -> None:
         """Save the records in the store, unless somebody else runs it."""

@@ -40,7 +40,6 @@ class RoutedDataPath(DataPath):
     kind = ROUTED
     tracer = "overweave.backends.routed.trace:TRACER"
     probe_port = PEER_PORT
-    no_overlay_hint = "run `overweave deploy-overlay` first"
 
     list_hosts_in_policy = staticmethod(find_hosts_named_in_policy)
 
@@ -48,9 +47,9 @@ class RoutedDataPath(DataPath):
         """Return the consequence of the first required port that is blocked; "" if none is."""
         return next((need.matters for need in needs if need.port in blocked), "")
 
-    def list_container_routes(self, host: HostFacts) -> Iterable[Route]:
-        """Return the routes to the host's own slice, and to those of the others."""
-        return (route for route in host.interfaces.routes if route.routed)
+    def owns_route(self, route: Route) -> bool:
+        """Return whether the route leads to the host's own slice, or to that of another host."""
+        return route.routed
 
     def owns_network(self, network: NetworkFact) -> bool:
         """Return whether the Docker network is a host's bridge of a routed network."""
@@ -110,15 +109,6 @@ class RoutedDataPath(DataPath):
         """Return whether the host keeps using its normal address inside the WireGuard tunnel, as it does with
         VXLAN."""
         return host.part(RoutedFacts).has_vxlan
-
-    def exclude_own_routes(self, host: HostFacts, network: str, routes: Iterable[Route]) -> Iterable[Route]:
-        """Return ``routes`` without the routes that the routed network ``network`` itself has added on the
-        host."""
-        if host.part(RoutedFacts).belongs_to_network(network) or (
-            (bridge := host.network(network)) and bridge.routed
-        ):
-            return [route for route in routes if not route.routed]
-        return routes
 
     def find_subnet_manager(self, fleet: Fleet) -> str:
         """Return "flannel" if flannel assigns the hosts' subnets, else an empty string."""

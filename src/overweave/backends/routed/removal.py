@@ -134,33 +134,6 @@ class RoutedRemoval(Removal):
             Stage("other hosts", tuple(_plan_member_removal(facts, dead_member, name, retire=True)))
         ), dead_member.address
 
-    def plan_readdress_all(self, facts: FleetFacts) -> Plan:
-        """Plan switching the network from the WireGuard tunnel to VXLAN between the hosts' own addresses,
-        followed by a connectivity test. The plan is empty if no host is in tunnel mode."""
-        configs, underlay = (
-            slices.collect_configs(facts.fleet, facts.hosts),
-            choose_underlay_addresses(facts)[0],
-        )
-        latest = slices.find_newest_config(facts.fleet, facts.hosts)
-        if not latest or all(config.mode != TUNNEL for config in configs.values()):
-            return Plan()
-        members = tuple(
-            sorted(config.local_member._replace(address=underlay[n].address) for n, config in configs.items())
-        )
-        wanted = latest._replace(mode=VXLAN, members=members, serial=latest.serial + 1)
-        raise_refusals(findings_to_refusals(check_bridges_are_free(facts, wanted.segments)))
-        steps = (
-            step
-            for name, config in configs.items()
-            for step in plan_agent_update(
-                name, facts.hosts[name].part(RoutedFacts), wanted._replace(number=config.number)
-            )
-        )
-        return make_plan(
-            Stage("slices", tuple(steps), guarded=True),
-            Stage("proof", (ProvePairs("", "if one is red, all hosts go back", facts.fleet.names),)),
-        )
-
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
         """Plan to start the engines that are down."""
         return start_engines(facts)
@@ -185,6 +158,34 @@ class RoutedRemoval(Removal):
         """Map the address of each member host that was not given to this command to a port that shows whether
         it is alive."""
         return {member.address: PEER_PORT for member in slices.list_unnamed_members(facts)}
+
+
+def plan_switch_to_vxlan(facts: FleetFacts) -> Plan:
+    """Plan switching the network from the WireGuard tunnel to VXLAN between the hosts' own addresses,
+    followed by a connectivity test. The plan is empty if no host is in tunnel mode."""
+    configs, underlay = (
+        slices.collect_configs(facts.fleet, facts.hosts),
+        choose_underlay_addresses(facts)[0],
+    )
+    latest = slices.find_newest_config(facts.fleet, facts.hosts)
+    if not latest or all(config.mode != TUNNEL for config in configs.values()):
+        return Plan()
+    members = tuple(
+        sorted(config.local_member._replace(address=underlay[n].address) for n, config in configs.items())
+    )
+    wanted = latest._replace(mode=VXLAN, members=members, serial=latest.serial + 1)
+    raise_refusals(findings_to_refusals(check_bridges_are_free(facts, wanted.segments)))
+    steps = (
+        step
+        for name, config in configs.items()
+        for step in plan_agent_update(
+            name, facts.hosts[name].part(RoutedFacts), wanted._replace(number=config.number)
+        )
+    )
+    return make_plan(
+        Stage("slices", tuple(steps), guarded=True),
+        Stage("proof", (ProvePairs("", "if one is red, all hosts go back", facts.fleet.names),)),
+    )
 
 
 def _plan_member_removal(

@@ -51,7 +51,7 @@ class SwarmBackend(OverlayDriverBackend):
     )
 
     assign_roles = staticmethod(managers.mark_managers)
-    roles_after = staticmethod(deploy.mark_joining_managers)
+    roles_after = staticmethod(managers.mark_new_managers)
     gather = staticmethod(gather.gather_swarm_facts)
     describe = staticmethod(status.describe_control_plane)
     list_hosts_showing = staticmethod(status.list_hosts_showing)

@@ -12,7 +12,6 @@ from functools import cached_property
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6, join_address_port
-from overweave.core.model import Fleet
 from overweave.fleet.interface.advertise import Advertise
 from overweave.network.engines.images import provide_images
 from overweave.network.planning import anchor
@@ -39,7 +38,7 @@ from overweave.remote.steps import InitSwarm, JoinSwarm, Plan, RemoveNode, Stage
 
 from . import nodes as swarm_nodes
 from .endpoints import choose_control_addresses, find_manager_ports
-from .managers import add_manager_marks, list_active_managers
+from .managers import list_active_managers
 from .steps.nodes import ChangeRole, ResizeIngress
 from .steps.swarm_network import AwaitGossip, EndReservation, ReserveAddresses, SpreadNames
 from .steps.swarm_secrets import ChangeAutolock
@@ -372,9 +371,3 @@ PHASES = (
 def plan_deployment(facts: FleetFacts) -> Plan:
     """Plan a deployment in a swarm. If engines are down, plan only to start them."""
     return start_engines(facts) or make_plan_of(PHASES, SwarmPlanner(facts))
-
-
-def mark_joining_managers(fleet: Fleet, plan: Plan) -> Fleet:
-    """Return the fleet with ``manager`` set on each host that ``plan`` joins to the swarm as a manager."""
-    joined = {step.host for step in plan.steps if isinstance(step, JoinSwarm) and step.manager}
-    return add_manager_marks(fleet, joined) if joined else fleet

@@ -16,7 +16,7 @@ from overweave.remote.facts.docker.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, Node, SwarmFacts
-from overweave.remote.steps import Plan, Stage, abbreviate_names, make_plan
+from overweave.remote.steps import JoinSwarm, Plan, Stage, abbreviate_names, make_plan
 
 from .nodes import is_removed_node
 from .steps.nodes import ChangeRole
@@ -126,6 +126,12 @@ def is_electing(facts: FleetFacts) -> bool:
 def add_manager_marks(fleet: Fleet, names: Collection[str]) -> Fleet:
     """Return the fleet with these hosts marked as managers, in addition to those already marked."""
     return replace(fleet, hosts=tuple(replace(h, manager=h.manager or h.name in names) for h in fleet.hosts))
+
+
+def mark_new_managers(fleet: Fleet, plan: Plan) -> Fleet:
+    """Return the fleet with each host marked that ``plan`` promotes, or joins to the swarm as a manager."""
+    joined = (step.host for step in plan.steps if isinstance(step, JoinSwarm) and step.manager)
+    return add_manager_marks(fleet, {*joined, *list_promoted_hosts(plan)})
 
 
 def mark_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
 from dataclasses import replace
 
 from overweave.agent.gossip.memberlist import PORT as GOSSIP_PORT
-from overweave.checks.gather import gather_facts
-from overweave.checks.proof.matrix import Matrix
 from overweave.core.errors import EngineError, Refused, raise_refusals
 from overweave.core.model import Fleet, Host
 from overweave.core.protocols import Activity
 from overweave.core.waiting import holds_within
-from overweave.deploy import changes
 from overweave.deploy.backend_removal import Removal
 from overweave.fleet.interface.removal import Dead
 from overweave.fleet.session import Session
@@ -27,7 +23,7 @@ from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.steps import Plan, RemoveNode
 
 from . import leave, lost_quorum, replace_address, teardown, user_contents
-from .managers import add_manager_marks, list_locked_managers, list_promoted_hosts
+from .managers import add_manager_marks, list_locked_managers
 from .nodes import is_removed_node, list_foreign_nodes
 from .steps.nodes import ChangeRole
 from .user_contents import list_hosts_joined_by_deploy
@@ -68,10 +64,6 @@ class SwarmRemoval(Removal):
 
     def is_forgotten(self, facts: FleetFacts, name: str) -> bool:
         return is_removed_node(facts, name)
-
-    def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
-        """Return the fleet with the hosts that the plan promotes marked as managers."""
-        return add_manager_marks(fleet, list_promoted_hosts(plan))
 
     def facts_after(self, facts: FleetFacts, plan: Plan) -> FleetFacts:
         """Return the facts without the nodes that the plan removes."""
@@ -136,14 +128,6 @@ class SwarmRemoval(Removal):
                 "gives it one; then run the same command again",
             )
         return lost_quorum.make_recovery(session, survivor).plan
-
-    def readdress(self, session: Session, name: str, before: Callable[[Plan], object]) -> tuple[Plan, Matrix]:
-        """Let a host rejoin the swarm with its new address, and return the plan with the results of a
-        connectivity test. ``before`` is called with the plan before it is applied."""
-        plan = replace_address.plan_address_change(session, gather_facts(session), name)
-        before(plan)
-        replace_address.apply_address_change(session, plan, name)
-        return plan, changes.proven(session, session.found)
 
 
 def _await_node_down(session: Session, live: Live, name: str, address: str) -> Live:

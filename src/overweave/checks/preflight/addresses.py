@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from ipaddress import IPv4Network
-from itertools import product
+from itertools import filterfalse, product
 
 from overweave.core.findings import Finding, error, warning
 from overweave.core.ip import parse_ipv4_subnets
@@ -166,8 +166,10 @@ def _check_host_overlaps(fleet: Fleet, host: HostFacts) -> Iterator[Finding]:
     main_destinations = {route.destination for route in host.interfaces.routes}
     by_policy = (route for route in host.policy_routes if route.destination not in main_destinations)
     routes: Iterable[Route] = (*host.interfaces.routes, *by_policy)
+    existing = host.network(fleet.network.name)
     for path in load_data_paths():
-        routes = path.exclude_own_routes(host, fleet.network.name, routes)
+        if path.carries_network(host, fleet.network.name) or (existing and path.owns_network(existing)):
+            routes = filterfalse(path.owns_route, routes)
     for route in routes:
         if route.destination.prefixlen > 1 and route.destination.overlaps(wanted):
             wide = route.gateway and route.destination.prefixlen < wanted.prefixlen

@@ -162,7 +162,7 @@ def _list_routed_interfaces(host: HostFacts) -> list[str]:
 
 
 def _list_container_routes(host: HostFacts) -> list[Route]:
-    return [route for path in load_data_paths() for route in path.list_container_routes(host)]
+    return [route for path in load_data_paths() for route in host.interfaces.routes if path.owns_route(route)]
 
 
 def _find_uplink(host: HostFacts) -> str:

@@ -105,7 +105,7 @@ class NetworkChanges:
         if not hosts and is_overlay and self.ahead:
             hosts = [self.facts.fleet.store_host.name]
         if not hosts and is_overlay and not network.kept:
-            hint = backend_of(self.facts.fleet).data_path.no_overlay_hint
+            hint = "`overweave deploy-overlay` gives them a cluster store or a swarm first"
             self.refused.append(Refused(f"no engine here can create the overlay {network.name}", hint=hint))
         for host in hosts:
             spec = self._build_spec(network, host)

@@ -225,11 +225,6 @@ class Backend(ABC):
         through the host ``at``, or through any host."""
         return None
 
-    def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
-        """Return each host's gossip address, for reconnecting a restarted Docker engine to its peers. The
-        result is empty if this backend's engines need no such help."""
-        return {}
-
     @abstractmethod
     def write_proofs(self, session: Session, records: Mapping[str, bytes]) -> None:
         """Store the outcome of each network's last proof, by the network's name. An empty one is removed."""

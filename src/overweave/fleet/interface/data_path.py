@@ -52,12 +52,8 @@ class DataPath(ABC):
     """The ports that it needs under any backend, besides that of VXLAN."""
     probe_port: int
     """A port that firewalls leave open between the hosts, at which `check` probes the underlay."""
-    needs_gateway_bridge = False
-    """Containers reach the outside through docker_gwbridge."""
     takes_source_from_route = False
     """The route to a peer chooses the source address of its frames."""
-    no_overlay_hint: str
-    """What to do if no engine can create an overlay that the inventory lists."""
 
     def check_wanted_features(self, fleet: Fleet) -> Iterable[Finding]:
         """Report each feature that the fleet wants and this data path lacks."""
@@ -113,13 +109,9 @@ class DataPath(ABC):
         WireGuard tunnel."""
         return False
 
-    def exclude_own_routes(self, host: HostFacts, network: str, routes: Iterable[Route]) -> Iterable[Route]:
-        """Return a host's routes, without the routes that this data path added for the network."""
-        return routes
-
-    def list_container_routes(self, host: HostFacts) -> Iterable[Route]:
-        """Return the routes by which a host itself forwards packets between containers of this data path."""
-        return ()
+    def owns_route(self, route: Route) -> bool:
+        """Return whether a host forwards packets between containers of this data path by this route."""
+        return False
 
     def find_subnet_manager(self, fleet: Fleet) -> str:
         """Return the name of another program that manages the wanted subnet and its MTU, or ""."""

@@ -4,8 +4,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from overweave.core.errors import Refused
 from overweave.core.model import Fleet, Host
@@ -13,9 +12,6 @@ from overweave.fleet.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import Plan
-
-if TYPE_CHECKING:
-    from overweave.checks.proof.matrix import Matrix
 
 
 class Dead(Protocol):
@@ -70,10 +66,6 @@ class RemovalInterface(ABC):
         """Return whether a host was removed as dead, and needs a repair before a deployment can add it."""
         return False
 
-    def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
-        """Return the fleet with the roles that hosts have taken over through a removal plan."""
-        return fleet
-
     def facts_after(self, facts: FleetFacts, plan: Plan) -> FleetFacts:
         """Predict the fleet's facts after ``plan`` has removed a dead host, as far as they matter to a
         deployment."""
@@ -110,13 +102,3 @@ class RemovalInterface(ABC):
     @abstractmethod
     def plan_destroy_without(self, session: Session, facts: FleetFacts, dead: Dead) -> Plan:
         """Plan the teardown of the hosts that are not ``dead``."""
-
-    def plan_readdress_all(self, facts: FleetFacts) -> Plan:
-        """Plan to switch all hosts at once from their tunnel addresses to their underlay addresses. If the
-        plan is empty, `readdress` switches them one by one."""
-        return Plan()
-
-    @abstractmethod
-    def readdress(self, session: Session, name: str, before: Callable[[Plan], object]) -> tuple[Plan, Matrix]:
-        """Switch a host to the advertise address that a deployment would choose now, and test connectivity.
-        Return the plan and the test results. ``before`` is called with the plan before it is applied."""

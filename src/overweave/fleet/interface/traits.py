@@ -57,7 +57,8 @@ class Traits:
     reconnects_containers: bool = False
     """When it replaces its network, it moves the containers to the new one."""
     routes_on_hosts: bool = False
-    """The subnets of its networks are in the routing table of each host."""
+    """The subnets of its networks are in the routing table of each host, so containers need no
+    docker_gwbridge."""
     convergence_seconds: float = SETTLE_SECONDS
     """How long engines may take to learn of each other's containers after a change."""
     instead_of_store: str = "`overweave status` shows its state"
@@ -73,7 +74,8 @@ class Traits:
     not_joined: str = "is not part of the overlay"
     """The text that follows "the running engine" in the message about an engine outside the overlay."""
     engines_register: bool = False
-    """Whether the health gate waits until an engine that restarted has registered its address."""
+    """Engines find each other by the addresses that they register in a store. One that has restarted is
+    awaited there, and joined to the gossip."""
     words: Words = field(default_factory=Words)
     data: Mapping[str, object] = field(default_factory=lambda: {"in_swarm": False})
     """Its own fields in the JSON report of `status`."""

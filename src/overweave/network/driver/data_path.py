@@ -33,8 +33,7 @@ class OverlayDriverDataPath(DataPath):
     kind = "an overlay"
     ports = GOSSIP
     probe_port = GOSSIP_PORT
-    needs_gateway_bridge = takes_source_from_route = True
-    no_overlay_hint = "`overweave deploy-overlay` gives them a cluster store or a swarm first"
+    takes_source_from_route = True
 
     def check_wanted_features(self, fleet: Fleet) -> Iterator[Finding]:
         """Report requested features that the overlay driver lacks: IPv6, direct routes, flannel, BGP and

@@ -8,6 +8,7 @@ from overweave.core.engine_versions import parse_docker_version
 from overweave.core.errors import UsageError, raise_refusals
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.session import Session
+from overweave.network.underlay.addresses import require_advertise_addresses
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import (
@@ -61,7 +62,8 @@ def _plan_host_by_host(facts: FleetFacts, steps: Mapping[str, RestartEngine | Up
     """Wrap each host's step in a plan that waits for the host to recover. The control plane's hosts come
     last."""
     fleet = facts.fleet
-    control_hosts, gossip = fleet.control_plane, backend_of(fleet).gossip_to_join(facts)
+    registered = require_advertise_addresses(facts) if backend_of(fleet).traits.engines_register else {}
+    control_hosts, gossip = fleet.control_plane, {name: own.address for name, own in registered.items()}
     plans = []
     for name in sorted(
         (name for name in fleet.names if name in steps), key=lambda name: name in control_hosts

@@ -77,7 +77,7 @@ def build_gwbridge_spec(subnet: IPv4Network, mtu: int = 0) -> dict[str, Any]:
 def find_hosts_needing_bridge(facts: FleetFacts) -> dict[str, str]:
     """Return the hosts on which docker_gwbridge must be created in advance, because Docker's own subnet or
     MTU might not fit, each with the reason."""
-    if not backend_of(facts.fleet).data_path.needs_gateway_bridge:
+    if backend_of(facts.fleet).traits.routes_on_hosts:
         return {}
     small_mtu_hosts = (
         [name for name in facts.fleet.names if facts.hosts[name].running] if _choose_bridge_mtu(facts) else []

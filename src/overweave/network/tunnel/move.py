@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from overweave.core.model import ALL_AT_ONCE, Batch
-from overweave.fleet.interface.lookup import backend_of
 from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.network.underlay.members import find_member_addresses
 from overweave.network.underlay.tunnel_interface import get_tunnels_by_host
@@ -79,15 +78,16 @@ def plan_move_into_tunnel(facts: FleetFacts, batch: Batch) -> Plan:
     return make_plan(*batch_stages, *plan_closing_outer_ports(facts).stages, Stage("proof", (final_proof,)))
 
 
-def plan_move_out_of_tunnel(facts: FleetFacts, batch: Batch) -> Plan:
+def plan_move_out_of_tunnel(facts: FleetFacts, batch: Batch, at_once: Plan | None = None) -> Plan:
     """Plan to unblock the overlay's ports outside the WireGuard tunnel, and to stop routing overlay
-    traffic through the tunnel, ``batch`` hosts at a time. The tunnel stays installed."""
+    traffic through the tunnel, ``batch`` hosts at a time, unless a plan moves them all ``at_once``. The
+    tunnel stays installed."""
     tunnels = get_tunnels_by_host(facts)
     open_steps = tuple(
         ClosePorts(name, MOVE_OUT_REASON, (), t.closed) for name, t in tunnels.items() if t.closed
     )
-    if readdress_plan := backend_of(facts.fleet).removal.plan_readdress_all(facts):
-        return make_plan(Stage("ports", open_steps, guarded=True), *readdress_plan.stages)
+    if at_once:
+        return make_plan(Stage("ports", open_steps, guarded=True), *at_once.stages)
     # A host without routes or an address of its own is still to get both.
     inside = [n for n, t in tunnels.items() if t.routes.ports or (t.settings and not t.settings.keeps)]
     order = sorted(inside, key=lambda name: bool((s := tunnels[name].settings) and s.relays))

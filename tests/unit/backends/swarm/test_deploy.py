@@ -8,8 +8,8 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import init_foreign_swarm, make_deployed_site
 
-from overweave.backends.swarm.deploy import mark_joining_managers, plan_deployment
-from overweave.backends.swarm.managers import describe_single_manager
+from overweave.backends.swarm.deploy import plan_deployment
+from overweave.backends.swarm.managers import describe_single_manager, mark_new_managers
 from overweave.backends.swarm.user_contents import list_user_networks
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 from overweave.remote.steps import InitSwarm, JoinSwarm, Plan, RemoveNode
@@ -87,8 +87,8 @@ def test_host_joining_as_manager_is_marked_manager_in_fleet():
     marked = machines.fleet
     bare = replace(marked, hosts=tuple(replace(h, manager=h.name == "host1") for h in marked.hosts))
     plan = plan_deployment(machines.facts().with_fleet(marked))
-    assert mark_joining_managers(bare, plan).managers == ("host1", "host2", "host3")
-    assert mark_joining_managers(bare, Plan()) == bare
+    assert mark_new_managers(bare, plan).managers == ("host1", "host2", "host3")
+    assert mark_new_managers(bare, Plan()) == bare
 
 
 def grow_swarm(count, *, is_foreign=False, **swarm):
