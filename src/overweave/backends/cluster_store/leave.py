@@ -12,6 +12,7 @@ from dataclasses import field, replace
 from functools import cached_property
 from ipaddress import IPv4Address
 
+from overweave.agent.gossip.serf import SerfEndpoint
 from overweave.agent.model.segments import FLOOD_MAC
 from overweave.checks.doctor.plan import plan_repair
 from overweave.core.errors import Refused
@@ -27,7 +28,6 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.namespaces import belongs_to_overlay
 from overweave.remote.facts.store.records import NODES_PREFIX, EndpointRecord
-from overweave.remote.gossip.exchange import DepartedEndpoint
 from overweave.remote.steps import (
     LeaveNetwork,
     PassGate,
@@ -246,10 +246,10 @@ def announce_removed_endpoints(traces: HostTraces) -> Stage:
     return Stage("news", tuple(steps) if removed_endpoints else ())
 
 
-def list_endpoints_to_announce(traces: HostTraces) -> tuple[DepartedEndpoint, ...]:
+def list_endpoints_to_announce(traces: HostTraces) -> tuple[SerfEndpoint, ...]:
     """Return a leave announcement for each of the host's endpoints whose record is well formed."""
     return tuple(
-        DepartedEndpoint(traces.address, e.network, e.id, e.address, str(subnet.subnet.netmask), e.mac)
+        SerfEndpoint(traces.address, e.network, e.id, e.address, str(subnet.subnet.netmask), e.mac)
         for e in traces.endpoints
         if DOCKER_ID_PATTERN.fullmatch(e.id)
         and DOCKER_ID_PATTERN.fullmatch(e.network)

@@ -14,7 +14,6 @@ from overweave.core.protocols import Reader, Stream
 
 from .islands import GossipView
 
-DepartedEndpoint = SerfEndpoint
 ON_DEMAND_ENDPOINT_ID = "dummy"
 """The endpoint id that an engine stores if it asked for the endpoint itself, at the first packet to it."""
 
@@ -52,7 +51,7 @@ def fetch_gossip_view(reader: Reader, address: str) -> GossipView | None:
     return GossipView(IPv4Address(address), members)
 
 
-def announce_departed_endpoints(connect: Callable[[], Stream], departed: Iterable[DepartedEndpoint]) -> None:
+def announce_departed_endpoints(connect: Callable[[], Stream], departed: Iterable[SerfEndpoint]) -> None:
     """Send one engine a serf "leave" event for each container endpoint that is gone. It gossips them to all
     other engines.
 

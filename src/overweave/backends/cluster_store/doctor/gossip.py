@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address
 
 from overweave.agent.gossip.memberlist import PORT
+from overweave.agent.gossip.serf import SerfEndpoint
 from overweave.backends.cluster_store.facts.peer_table import parse_peer_table
 from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft
 from overweave.checks.doctor import forwarding
@@ -16,7 +17,6 @@ from overweave.fleet.places import Places
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.namespaces import find_newest_namespace
 from overweave.remote.facts.store.records import NetworkRecord
-from overweave.remote.gossip.exchange import DepartedEndpoint
 from overweave.remote.gossip.islands import find_gossip_partitions, find_unseen_peers
 from overweave.remote.steps import JoinGossip, Step
 
@@ -106,9 +106,7 @@ def check_outdated_peer_entries(live: Live, places: Places) -> list[Fault]:
     return list(faults.values())
 
 
-def find_outdated_peer_entries(
-    live: Live, places: Places, host: str
-) -> Iterator[tuple[str, DepartedEndpoint]]:
+def find_outdated_peer_entries(live: Live, places: Places, host: str) -> Iterator[tuple[str, SerfEndpoint]]:
     """Yield the entries in an engine's peer table that no container matches, each with the name of its
     network."""
     table = parse_peer_table(live.hosts[host].journal)
@@ -132,7 +130,7 @@ def find_outdated_peer_entries(
                 if unused and not peer.local and (current or (mac, peer.vtep) in fdb):
                     yield (
                         network.name,
-                        DepartedEndpoint(peer.vtep, network.id, peer.endpoint, address, mask, mac),
+                        SerfEndpoint(peer.vtep, network.id, peer.endpoint, address, mask, mac),
                     )
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from dataclasses import field
 
 from overweave.agent.gossip.memberlist import PORT
+from overweave.agent.gossip.serf import SerfEndpoint
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.protocols import call_ignoring_404
 from overweave.remote.facts.store.records import ENDPOINTS_PREFIX
-from overweave.remote.gossip.exchange import DepartedEndpoint, announce_departed_endpoints
+from overweave.remote.gossip.exchange import announce_departed_endpoints
 from overweave.remote.steps.base import (
     Removal,
     Repair,
@@ -79,7 +80,7 @@ class AnnounceLeft(Removal):
     """
 
     address: str
-    gone: tuple[DepartedEndpoint, ...] = field(repr=False)
+    gone: tuple[SerfEndpoint, ...] = field(repr=False)
 
     def __str__(self) -> str:
         who = abbreviate_names(left.address for left in self.gone)
