@@ -9,18 +9,17 @@ from overweave.agent.runtime.fleet_keys import SPARE_KEYS_SUFFIX
 from overweave.core.command import Secret
 from overweave.core.errors import Refused
 from overweave.core.not_asked import NAME_ALL_HOSTS
-from overweave.fleet.interface.lookup import backend_of, describe_control_plane
+from overweave.fleet.interface.lookup import describe_control_plane
 from overweave.network.units import monitor
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.monitor import KEY as MONITOR_KEY
 from overweave.remote.steps import Plan, RemoveFile, Stage, WriteSecret, abbreviate_names, make_plan
 
 
-def plan_new_keys(facts: FleetFacts) -> Plan:
-    """Plan to rotate the shared signing keys of the monitors and of the backend's agents; empty if there are
-    none. Raises `Refused` unless this run includes all hosts that hold them."""
-    backend, names = backend_of(facts.fleet), facts.fleet.names
-    keys, monitor_update = backend.list_agent_keys(facts), Plan()
+def plan_new_keys(facts: FleetFacts, agent_keys: Mapping[str, Secret]) -> Plan:
+    """Plan to rotate the shared signing keys of the monitors, and the ``agent_keys`` by file path; empty if
+    there are none. Raises `Refused` unless this run includes all hosts that hold them."""
+    names, keys, monitor_update = facts.fleet.names, agent_keys, Plan()
     wanted = monitor.get_wanted_monitor(facts)
     if wanted and wanted.key and any(facts.hosts[name].monitor.there for name in names):
         # Monitors of an earlier version read their key only when they start.

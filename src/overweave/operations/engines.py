@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import field, replace
 
+from overweave.backends.cluster_store.preflight.engine import require_version_with_store
 from overweave.checks.gather import gather_facts
 from overweave.checks.gather_details import gather_machines
 from overweave.checks.preflight.advisories import check_upgrade_advisories
@@ -87,6 +88,8 @@ class UpgradeEngines(RestartEngines):
 
     def propose(self, session: Session) -> Proposal[Turns]:
         facts = gather_facts(session)
+        if facts.fleet.has_store:
+            require_version_with_store(self.version)
         turns = make_rolling_upgrade(session, facts, self.command, self.version)
         if not turns:
             return self._propose_turns(session, turns)

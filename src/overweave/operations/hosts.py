@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from overweave.backends.swarm.leave import mark_successor
 from overweave.checks.doctor.repair import repair_entries
 from overweave.checks.gather import gather_facts
 from overweave.checks.proof.matrix import Matrix
@@ -15,7 +16,6 @@ from overweave.deploy.all_networks import add_further_networks, deploy_all_netwo
 from overweave.deploy.changes import apply_plan, step_context
 from overweave.deploy.project_losses import describe_departure
 from overweave.deploy.run import PlannedDeployment
-from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
@@ -181,9 +181,7 @@ class ReplaceHost(Operation[PlannedReplacement, str]):
             session, self.name, session.fleet.host(self.name), address=self.address
         )
         # In a second session, so that the next proposal finds the roles as they are.
-        after = session.with_fleet(
-            backend_of(session.fleet).removal.with_successor(session.fleet, self.name, removal)
-        )
+        after = session.with_fleet(mark_successor(session.fleet, self.name, removal))
         addition = membership.plan_add_hosts(after, (self.name,), after=removal)
         further = preview_further_networks(after, warns=False)
         return Proposal(

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from overweave.backends.cluster_store.gather import gather_for_consul
 from overweave.backends.cluster_store.rotation import plan_gossip_key_rotation
+from overweave.backends.routed.deploy import list_agent_keys
 from overweave.backends.swarm.gather import gather_for_swarm
 from overweave.backends.swarm.managers import plan_key_renewal
 from overweave.backends.swarm.rotate import plan_join_token_rotation
@@ -84,7 +85,8 @@ class RotateAgentKeys(Operation[KeyPlans, None]):
 
     def propose(self, session: Session) -> Proposal[KeyPlans]:
         facts = gather_facts(session)
-        plans = KeyPlans(plan_new_keys(facts), plan_tunnel_key_rotation(facts) if self.tunnel else Plan())
+        agents = plan_new_keys(facts, list_agent_keys(facts))
+        plans = KeyPlans(agents, plan_tunnel_key_rotation(facts) if self.tunnel else Plan())
         return Proposal(Plan(plans.agents.stages + plans.tunnel.stages), plans, aftercare=NO_AFTERCARE)
 
     def apply(self, session: Session, proposal: Proposal[KeyPlans], confirm: Confirm) -> Applied[None]:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from overweave.checks.gather import gather_facts
 from overweave.checks.preflight import migration
+from overweave.checks.proof.proof_record import forget_proofs
 from overweave.core.command import query
 from overweave.core.errors import EngineSilent, FleetError, OverweaveError, Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
@@ -26,7 +27,7 @@ from overweave.network.engines import python
 from overweave.network.firewall import plans as firewall
 from overweave.network.guard.plans import plan_guard_removal
 from overweave.network.planning.leaving import list_reachable_addresses
-from overweave.network.planning.network_in_use import check_removed_network_unused
+from overweave.network.planning.network_in_use import check_network_unused, check_removed_network_unused
 from overweave.network.tunnel.phases import plan_unused_tunnel_removal
 from overweave.network.underlay.addresses import collect_fleet_addresses
 from overweave.network.units import monitor, mtu_probing
@@ -130,7 +131,11 @@ def _build_teardown_plan(session: Session, facts: FleetFacts, *, alone: bool) ->
     declared_removal, facts = _plan_declared_networks_removal(session, facts)
     plan = backend_removal.plan_destroy(facts, alone=alone)
     raise_refusals(check_removed_network_unused(facts, plan))
-    raise_refusals(backend_removal.unseen_users(session, facts, plan))
+    if facts.fleet.has_store:
+        # Imported late: other fleets don't wait for the store's clients.
+        from overweave.backends.cluster_store.removal import check_store_only_containers
+
+        raise_refusals(check_store_only_containers(facts, plan, lambda name: session.hosts[name].engine))
     last_plan = python.plan_python_removal(facts, facts.fleet.names, plan)
     leaving = python.list_vacated_hosts(facts, facts.fleet.names, plan)
     last_plan = Plan(mtu_probing.plan_mtu_probing_removal(facts, leaving).stages + last_plan.stages)
@@ -196,7 +201,8 @@ def _plan_declared_networks_removal(session: Session, facts: FleetFacts) -> tupl
 def tear_down(session: Session, plan: Plan, make: Callable[[Session, FleetFacts], Plan]) -> Plan:
     """Apply the plan that destroys the overlay, plan again with ``make`` until nothing is left, and return
     all applied stages. One plan may not be enough, because a stopped engine has to start first."""
-    backend_of(session.fleet).removal.begin_destroy(session)
+    if not session.fleet.has_store:  # A store takes the records with it.
+        forget_proofs(session)
     return converge(
         plan,
         lambda next_plan: apply_plan(session, next_plan),
@@ -232,12 +238,13 @@ class _DeadHostsTeardown:
         return Plan(tuple(stage for plan in plans for stage in plan.stages))
 
     def refuse_unless_gone(self, facts: FleetFacts) -> None:
-        """Raise `Refused` unless all overlay members that are missing from the command's host list are
-        dead.
+        """Raise `Refused` unless the overlay is unused, and all its members that are missing from the
+        command's host list are dead.
 
         They must not outnumber the --dead hosts, and none may answer a probe. The two lists can't be
         matched by address, because ssh and the overlay may use different addresses for a host.
         """
+        raise_refusals(check_network_unused(facts))
         missing, dead_count = find_unnamed_members(facts), len(self.hosts)
         if len(missing) > dead_count:
             raise Refused(

@@ -6,6 +6,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from tests.golden.sessions import open_session
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import SWARM_SETTINGS, converge_site
 from tests.unit.sessions import FakeSessionFleet
@@ -17,6 +18,7 @@ from overweave.core.model import SWARM, ImageArchive
 from overweave.core.not_asked import UnreachableHosts
 from overweave.network.engines.images import refuse_missing_archives
 from overweave.network.engines.rolling_restart import make_rolling_restart, make_rolling_upgrade
+from overweave.operations.engines import UpgradeEngines
 from overweave.operations.teardown import make_teardown
 from overweave.remote.steps import AwaitLeader, JoinGossip, PassGate, RestartEngine, UpgradeEngine
 
@@ -93,12 +95,14 @@ def test_rolling_upgrade_skips_hosts_at_target_version():
 
 def test_upgrade_refuses_malformed_version_and_docker_too_new_for_cluster_store_in_use():
     with pytest.raises(Refused) as refused:
-        RollingSite().upgrade("26.1")
+        UpgradeEngines(version="26.1").propose(open_session(RollingSite().site))
     assert str(refused.value) == (
         "Docker 26.1 has no cluster store, and would not start with the flags for it\n"
         "  -> `overweave runbook.leave-cluster-store` moves the fleet to a swarm first"
     )
-    assert len(RollingSite(swarm=True).upgrade("26.1")) == 3
+    assert (
+        len(UpgradeEngines(version="26.1").propose(open_session(RollingSite(swarm=True).site)).details) == 3
+    )
     with pytest.raises(UsageError) as wrong:
         RollingSite().upgrade("latest")
     assert str(wrong.value) == "--to latest: this is not a version of Docker\n  -> for example --to 20.10.24"

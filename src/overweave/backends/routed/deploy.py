@@ -12,8 +12,9 @@ from functools import cached_property
 from overweave.agent.model.routed_config import DIRECT, FLANNEL, TUNNEL, VXLAN, RoutedConfig, RoutedMember
 from overweave.agent.model.segments import SegmentLedger, format_ledger
 from overweave.core.command import Secret
+from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.core.model import Fleet
+from overweave.core.model import ROUTED, Fleet
 from overweave.core.render import render_template
 from overweave.core.wording import format_count
 from overweave.network.engines.images import provide_images
@@ -176,6 +177,21 @@ def render_agent_files(config: RoutedConfig) -> dict[str, str]:
         TUNNEL_SED_SCRIPT: "".join(subnets),
         UNIT_FILE: render_template("backends/routed/routed.service.j2", name=NAME, start=START),
     }
+
+
+def list_agent_keys(facts: FleetFacts) -> dict[str, Secret]:
+    """Return the secret with which the hosts' agents authenticate each other, by its file's path; none under
+    another backend. Raises `Refused` if an agent is not up to date."""
+    if facts.fleet.backend != ROUTED:
+        return {}
+    key = facts.fleet.routed.key
+    assert key
+    for name in facts.fleet.names:
+        agent = facts.hosts[name].part(RoutedFacts)
+        if not agent.config or agent.key != key or plan_agent_update(name, agent, agent.config):
+            hint = "run `overweave deploy-overlay` first"
+            raise Refused("its agent is not as this version deploys it", host=name, hint=hint)
+    return {KEY: key}
 
 
 def plan_agent_update(host: str, installed: RoutedFacts, config: RoutedConfig, why: str = "") -> list[Step]:

@@ -7,7 +7,7 @@ from functools import cached_property
 from overweave.agent.model.labels import SWARM_TASK_LABEL
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
-from overweave.core.model import ANCHOR_LABEL
+from overweave.core.model import ANCHOR_LABEL, Fleet
 from overweave.network.base_backend import PROOF_RECORDS
 from overweave.network.engines.images import forget_deployment
 from overweave.network.planning import fence
@@ -37,7 +37,7 @@ from overweave.remote.steps import (
 
 from . import teardown as swarm_teardown
 from .ingress import plan_leftover_ingress_removal
-from .managers import ManagerSuccessor, choose_successor
+from .managers import ManagerSuccessor, add_manager_marks, choose_successor
 from .nodes import list_former_nodes
 from .steps.nodes import ChangeRole
 
@@ -64,6 +64,14 @@ def plan_host_removal(live: Live, name: str, *, disconnect: bool) -> Plan:
     leaving = LeavingNode(live, name, host)
     _require_node_can_leave(leaving, disconnect=disconnect)
     return make_plan_of(phases, leaving)
+
+
+def mark_successor(fleet: Fleet, name: str, removal: Plan) -> Fleet:
+    """Return the fleet with the host ``name`` marked as a manager, if the ``removal`` of the machine that it
+    replaces demotes a manager. Nothing is marked if the inventory sets the number of managers."""
+    if fleet.swarm.managers or not any(isinstance(step, ChangeRole) for step in removal.steps):
+        return fleet
+    return add_manager_marks(fleet, [name])
 
 
 def plan_dead_host_removal(live: Live, name: str, address: str) -> tuple[Plan, str]:

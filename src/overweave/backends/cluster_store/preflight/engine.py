@@ -11,6 +11,7 @@ from posixpath import basename
 from overweave.checks.preflight.engine import format_swarm_leave_hint
 from overweave.checks.preflight.no_engine import check_missing_engine
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, parse_docker_version
+from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error
 from overweave.core.printable import to_safe_line
 from overweave.network.engines.dead_engine import lacks_cluster_store_support, suggest_upgrade_remedy
@@ -29,6 +30,15 @@ def check_store_support(facts: FleetFacts) -> list[Finding]:
         for name in facts.fleet.names
         for finding in _check_host_store_support(facts, facts.hosts[name])
     ]
+
+
+def require_version_with_store(version: str) -> None:
+    """Raise `Refused` if engines that are upgraded to this version could no longer use a cluster store."""
+    if parse_docker_version(version) >= FIRST_WITHOUT_A_STORE:
+        raise Refused(
+            f"Docker {version} has no cluster store, and would not start with the flags for it",
+            hint="`overweave runbook.leave-cluster-store` moves the fleet to a swarm first",
+        )
 
 
 def _check_host_store_support(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
