@@ -60,8 +60,8 @@ def test_bundled_program_reaches_main_without_site_packages(name):
     assert ran.stderr.splitlines()[-1].startswith("TypeError: main() missing"), ran.stderr
 
 
-@pytest.mark.parametrize("name", ["check", "project"])
-def test_program_of_every_up_starts_without_the_slowest_libraries(name):
+@pytest.mark.parametrize("name", ["proof", "syn_probe", "fleet_socket"])
+def test_program_that_asks_no_engine_starts_without_the_slowest_libraries(name):
     modules = bundle_program(name).rpartition("sys.exit(")[0]
     program = f"{modules}print(*sys.modules)"
     loaded = subprocess.check_output((PYTHON, "-I", "-S", "-"), input=program, text=True).split()

@@ -7,6 +7,7 @@ connection is kept open, and a new one is made only after systemd has said that 
 from __future__ import annotations
 
 import contextlib
+import http.client
 import json
 import re
 import socket
@@ -16,8 +17,7 @@ from overweave.agent.linux.commands import run_command
 from overweave.agent.model.record_json import load_json_text
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from io import BufferedRWPair
+    from collections.abc import Callable, Iterator
 
 SOCKET = "/var/run/docker.sock"
 NOT_RUNNING = "the engine does not run"
@@ -27,13 +27,47 @@ class EngineError(Exception):
     """The engine does not answer, or not as its API documents."""
 
 
+class EngineConnection(http.client.HTTPConnection):
+    """A connection to the engine's socket, which a request opens if it is closed."""
+
+    def __init__(self, seconds: float) -> None:
+        super().__init__("docker", timeout=seconds)
+
+    def connect(self) -> None:
+        if _would_activate_engine():
+            raise EngineError(NOT_RUNNING)
+        self.sock = socket.socket(socket.AF_UNIX)
+        self.sock.settimeout(self.timeout)
+        self.sock.connect(SOCKET)
+
+    def send_request(self, method: str, path: str, body: object = None) -> http.client.HTTPResponse:
+        """Send a request, with JSON if it has a body, and return the response with its body unread."""
+        content = None if body is None else json.dumps(body)
+        self.request(method, path, content, {"Content-Type": "application/json"})
+        return self.getresponse()
+
+    @contextlib.contextmanager
+    def closing_on_error(self) -> Iterator[None]:
+        """Turn a failure into an `EngineError`, after which the next request connects anew."""
+        try:
+            yield
+        except EngineError:
+            self.close()
+            raise
+        except (OSError, ValueError, http.client.HTTPException) as e:
+            self.close()
+            has_ended = isinstance(e, (http.client.RemoteDisconnected, http.client.IncompleteRead))
+            reason = "it has closed the connection" if has_ended else getattr(e, "strerror", None) or e
+            raise EngineError(f"the engine does not answer: {reason}") from e
+
+
 class EngineClient:
     """A minimal client of the local Docker engine's API. Only one thread may use it at a time."""
 
     def __init__(self, seconds: float) -> None:
         """Create a client that connects on first use, with a socket timeout of ``seconds``."""
         self._seconds = seconds
-        self._stream: BufferedRWPair | None = None
+        self._connection = EngineConnection(seconds)
 
     def get(self, path: str) -> Any:
         """Return the decoded JSON at an API path, or None for a 404. Raises `EngineError`."""
@@ -44,59 +78,39 @@ class EngineClient:
         return self._get_decoded(path, lambda body: [*map(load_json_text, body.splitlines())]) or []
 
     def _get_decoded(self, path: str, decode: Callable[[bytes], Any]) -> Any:
-        try:
-            status, body = self._get_with_reconnect(path)
-            if status not in ("200", "404"):
-                raise EngineError(f"the engine answers {status} to GET {path}")
-            return decode(body) if status == "200" else None
-        except (OSError, ValueError) as e:
-            self._close()
-            raise EngineError(f"the engine does not answer: {getattr(e, 'strerror', None) or e}") from e
+        with self._connection.closing_on_error():
+            response = self._get_with_reconnect(path)
+            body = response.read()
+            if response.status == 200:
+                return decode(body)
+        if response.status != 404:
+            raise EngineError(f"the engine answers {response.status} to GET {path}")
+        return None
+
+    def _get_with_reconnect(self, path: str) -> http.client.HTTPResponse:
+        if self._connection.sock:
+            # The engine may have restarted since the last request.
+            with contextlib.suppress(ConnectionError):
+                return self._connection.send_request("GET", path)
+            self._connection.close()
+        return self._connection.send_request("GET", path)
 
     def post(self, path: str, body: object) -> str:
         """Send JSON to an API path. Return why the engine refuses it; "" if it does not. Raises
         `EngineError`."""
-        try:
-            # On a connection of its own, because a change can't be repeated if the old one has ended.
-            with self._connect() as sock, sock.makefile("rwb") as stream:
-                status, answer = _send_request(stream, "POST", path, json.dumps(body).encode())
-            return "" if status.startswith("2") else str(load_json_text(answer).get("message") or status)
-        except (OSError, ValueError) as e:
-            raise EngineError(f"the engine does not answer: {getattr(e, 'strerror', None) or e}") from e
-
-    def _get_with_reconnect(self, path: str) -> tuple[str, bytes]:
-        if self._stream:
-            # The engine may have restarted since the last request.
-            with contextlib.suppress(ConnectionError):
-                return _send_request(self._stream, "GET", path)
-            self._close()
-        with self._connect() as sock:
-            self._stream = sock.makefile("rwb")
-        return _send_request(self._stream, "GET", path)
+        # On a connection of its own, because a change can't be repeated if the old one has ended.
+        with contextlib.closing(EngineConnection(self._seconds)) as own, own.closing_on_error():
+            response = own.send_request("POST", path, body)
+            status, answer = response.status, response.read()
+            return "" if 200 <= status < 300 else str(load_json_text(answer).get("message") or status)
 
     def stream(self, path: str) -> socket.socket:
         """Request an endless response, such as events, on a new connection, and return its socket. Raises
-        `EngineError`."""
-        try:
-            sock = self._connect()
-            sock.sendall(f"GET {path} HTTP/1.0\r\n\r\n".encode())
-        except OSError as e:
-            raise EngineError(f"the engine does not answer: {e.strerror or e}") from e
-        return sock
-
-    def _connect(self) -> socket.socket:
-        if _would_activate_engine():
-            raise EngineError(NOT_RUNNING)
-        with socket.socket(socket.AF_UNIX) as sock:
-            sock.settimeout(self._seconds)
-            sock.connect(SOCKET)
-            return sock.dup()
-
-    def _close(self) -> None:
-        stream, self._stream = self._stream, None
-        if stream:
-            with contextlib.suppress(OSError):
-                stream.close()
+        `EngineError`. Callers poll the socket, so no reader may wait for the head, or buffer what follows."""
+        own = EngineConnection(self._seconds)
+        with own.closing_on_error():
+            own.send(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+        return own.sock
 
 
 def shorten_start_error(error: str) -> str:
@@ -115,26 +129,3 @@ def _would_activate_engine() -> bool:
         return False
     states = [word.partition("=")[2] for word in shown]
     return states[:1] == ["active"] and states[1:] not in (["active"], ["reloading"])
-
-
-def _send_request(stream: BufferedRWPair, method: str, path: str, body: bytes = b"") -> tuple[str, bytes]:
-    """Send a request, and return the response's status and body. Raises `OSError` and `ValueError`."""
-
-    def read_line() -> str:
-        if not (read := stream.readline()).endswith(b"\n"):
-            raise ConnectionError("it has closed the connection")
-        return read.decode("latin-1").strip().lower()
-
-    content = f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n" if body else ""
-    stream.write(f"{method} {path} HTTP/1.1\r\nHost: docker\r\n{content}\r\n".encode() + body)
-    stream.flush()
-    status = read_line()[9:12]
-    headers = dict(header.partition(": ")[::2] for header in iter(read_line, ""))
-    if headers.get("transfer-encoding") != "chunked":
-        return status, stream.read(int(headers.get("content-length", 0)))
-    chunks = []
-    while size := int(read_line(), 16):
-        chunks.append(stream.read(size))
-        read_line()
-    read_line()
-    return status, b"".join(chunks)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import http.client
 import os
 import stat
 import tarfile
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from overweave.agent.linux.files import open_handle
-from overweave.agent.runtime.engine import EngineClient, EngineError
+from overweave.agent.runtime.engine import EngineConnection, EngineError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -39,7 +40,7 @@ def read_container_files(container: Any, paths: Sequence[str]) -> list[str]:
         raise Unreadable(f"{lost[0]} is missing")
     try:
         return _decode_files(file for path in paths for file in _fetch_files(container["Id"], path))
-    except (OSError, EngineError, tarfile.TarError) as e:
+    except (OSError, EngineError, http.client.HTTPException, tarfile.TarError) as e:
         raise Unreadable(f"Docker does not hand out its files: {e}") from e
 
 
@@ -64,16 +65,13 @@ def _walk_path(descriptor: int, names: Sequence[str], depth: int = 0) -> Iterato
 
 def _fetch_files(container_id: str, path: str) -> Iterator[bytes]:
     """Yield the content of each entry in the engine's archive of a path."""
-    request = f"/containers/{container_id}/archive?path={quote(path)}"
-    with EngineClient(ARCHIVE_SECONDS).stream(request) as sock, sock.makefile("rb") as stream:
-        status = stream.readline()[9:12].decode("latin-1")
-        if status == "404":
+    with contextlib.closing(EngineConnection(ARCHIVE_SECONDS)) as engine:
+        response = engine.send_request("GET", f"/containers/{container_id}/archive?path={quote(path)}")
+        if response.status == 404:
             return
-        if status != "200":
-            raise EngineError(f"it answers {status or 'nothing'}")
-        while stream.readline().strip():
-            pass  # The headers.
-        with tarfile.open(fileobj=stream, mode="r|") as archive:
+        if response.status != 200:
+            raise EngineError(f"it answers {response.status}")
+        with tarfile.open(fileobj=response, mode="r|") as archive:
             for member in archive:
                 file = archive.extractfile(member) if member.isfile() else None
                 yield file.read(MAX_BYTES + 1) if file else b""

@@ -1,4 +1,8 @@
-"""Makes one visit. It goes to an address of this host, whatever names, redirects or proxy variables say."""
+"""Makes one visit. It goes to an address of this host, whatever names, redirects or proxy variables say.
+
+It does without http.client, which has no limit on a response's time or size, refuses more than 100 headers,
+and takes both a torn head and 103 Early Hints for the answer.
+"""
 
 from __future__ import annotations
 

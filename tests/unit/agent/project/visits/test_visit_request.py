@@ -79,6 +79,9 @@ def test_visit_names_itself_and_stays_on_the_host(monkeypatch):
     [
         (send(b"HTTP/1.0 502 Bad Gateway\n\n"), "answers 502"),
         (send(b"HTTP/1.1 103 Early Hints\r\n\r\n", OK, b"\r\n"), "answers 200"),
+        (send(OK, b"Set-Cookie: a=b\r\n" * 300, b"\r\n"), "answers 200"),
+        (send(OK, b"Cache-Tags: " + b"node " * 15000, b"\r\n\r\n"), "answers 200"),
+        (send(OK, b"Server: ngi"), "closes the connection without an answer"),
         (send(), "closes the connection without an answer"),
         (send(b"220 mail ESMTP\r\n"), "answers, but not in HTTP"),
         (send(b"HTTP/1.1 \x1b[2J\r\n\r\n"), "answers, but not in HTTP"),
