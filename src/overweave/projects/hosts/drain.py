@@ -14,6 +14,7 @@ from overweave.agent.project.base.state import STOPPED
 from overweave.agent.project.data.sharing import list_sharing_groups
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
+from overweave.core.grouping import join_groups
 from overweave.fleet.session import Session
 from overweave.projects.releases.advice import advise_on_unfinished
 from overweave.projects.releases.history import find_history, is_whole
@@ -24,7 +25,7 @@ from overweave.remote.steps import Stage
 from overweave.remote.steps.context import StepContext
 
 from .placement import Wishes
-from .staying import Staying, join_groups, list_fellow_hosts
+from .staying import Staying, list_fellow_hosts
 
 
 @frozen

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from overweave.core.compose import ListedMembers
 from overweave.core.errors import UsageError
-from overweave.core.grouping import group_by_key
+from overweave.core.grouping import group_by_key, join_groups
 from overweave.core.image_names import parse_image_name
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.projects.survey.facts import States, find_placement
@@ -47,9 +47,9 @@ def find_sets(
     found = [_select_separate(bundle, services, data) for services in alike.values()]
     found += _recall_sets(bundle, states, data, named)
     spread = [[name] for name in data if len(hosts.get(name, ())) > 1]
-    sets = _merge_sets([*(services for services in found if len(services) > 1), *spread])
+    sets = join_groups([*(services for services in found if len(services) > 1), *spread])
     unselected = _recall_unselected(bundle, states, named)
-    sets = _merge_sets([*sets, *unselected, *(present.intersection(services) for services in listed.sets)])
+    sets = join_groups([*sets, *unselected, *(present.intersection(services) for services in listed.sets)])
     return sorted(sorted(services) for services in sets if services)
 
 
@@ -104,12 +104,3 @@ def _list_found_sets(states: States) -> list[list[str]]:
     last = find_placement(states)
     named = {name for services in last["listed_members"] for name in services}
     return [services for services in last["members"] if named.isdisjoint(services)]
-
-
-def _merge_sets(sets: Iterable[Iterable[str]]) -> list[set[str]]:
-    """Join the sets that have a service in common."""
-    merged: list[set[str]] = []
-    for services in map(set, sets):
-        touching = [other for other in merged if other & services]
-        merged = [*(other for other in merged if other not in touching), services.union(*touching)]
-    return merged

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from overweave.agent.model.host_health import name_service
@@ -10,6 +10,7 @@ from overweave.agent.model.members import find_set, list_members
 from overweave.agent.model.needs import ANY_ADDRESS, Ports
 from overweave.agent.model.placement import Placement
 from overweave.core.errors import UsageError
+from overweave.core.grouping import join_groups
 from overweave.projects.reading.model import Bundle
 from overweave.projects.releases.history import find_history, get_attempt
 from overweave.projects.survey.facts import HostState, States, find_placement
@@ -109,15 +110,6 @@ def format_addresses(hosts: Sequence[str], published: Sequence[Ports]) -> str:
     return ", ".join(
         dict.fromkeys(format_address(host, ports) for host in hosts for ports in published) or hosts
     )
-
-
-def join_groups(groups: Iterable[Collection[str]]) -> list[set[str]]:
-    """Return the groups, with those that have a member in common made one."""
-    joined: list[set[str]] = []
-    for group in groups:
-        touching = [other for other in joined if other.intersection(group)]
-        joined = [*(other for other in joined if other not in touching), {*group}.union(*touching)]
-    return joined
 
 
 def find_staying(staying: Staying, projects: Sequence[tuple[Bundle, States]], host: str) -> dict[str, str]:
