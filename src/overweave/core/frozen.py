@@ -1,7 +1,7 @@
 """Frozen dataclasses that cost nothing until they are used.
 
 `dataclass` compiles six methods for each class. A command imports hundreds of classes and uses a quarter of
-them: compiling all took a fifth of a deployment with nothing to do.
+them: compiling all adds 15 to 25 % to the processor time of a run with nothing to do.
 """
 
 from __future__ import annotations

@@ -51,6 +51,7 @@ def plan_images(bundle, states, wishes=None, **options):
     [
         ("**/cache", "a/Cache/x a/keep.md b.md"),
         ("\ufeff*.md\r\n a/ \r\n!a/keep.md\r\n", "a/keep.md"),
+        ("[^a].md", "a/Cache/x a/cache/x a/keep.md"),
         ("*\n!**/x", "a/Cache/x a/cache/x"),
         ("[[:alpha:]]\n#b.md", "a/Cache/x a/cache/x a/keep.md b.md"),
     ],
