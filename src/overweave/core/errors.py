@@ -130,6 +130,15 @@ class Refused(OverweaveError):
     exit_code = 4
 
 
+class WriteInDryRun(Refused):
+    """A dry run has tried to apply a plan, or to send a request that changes a host."""
+
+    usual_hint = "no host was changed; please report this as a bug"
+
+    def __init__(self, action: str, *, host: str = "") -> None:
+        super().__init__(f"a dry run changes nothing, and was about to {action}", host=host)
+
+
 class LabUnavailable(Refused):
     """This machine can't run the lab of local Docker hosts for testing."""
 

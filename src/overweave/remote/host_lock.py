@@ -10,7 +10,7 @@ from enum import StrEnum
 from functools import partial
 
 from overweave.agent.model.labels import LOCK_PATH
-from overweave.core.command import change_script
+from overweave.core.command import change_script, query_script
 from overweave.core.errors import ConnectionProblem, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.parallel import CancelFlag
@@ -178,7 +178,9 @@ def request_host_lock(
     path, roll_back = (f"{LOCK_PATH}.turn", ()) if mode is LockMode.TURN else (LOCK_PATH, ROLLBACK_ARGV)
     arguments = (path, holder_json, str(HEARTBEAT_TIMEOUT_SECONDS), mode.value, request.run.id, *roll_back)
     program = read_bundled_script("remote/came-from.sh") + read_bundled_script("remote/hold-lock.sh")
-    stream = request.writers[name].start(change_script(program, *arguments))
+    # Only the exclusive lock changes a host: it rolls back what a dead run has left.
+    make_script = change_script if mode is LockMode.CHANGE else query_script
+    stream = request.writers[name].start(make_script(program, *arguments))
     stream.settimeout(1)
     line, received = "", b""
     try:

@@ -99,16 +99,9 @@ from .inspection import inspect_project, survey_projects
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-UNLOCKED: tuple[Any, ...] = (
+READING: tuple[Any, ...] = (
     survey_addresses,
-    hold_addresses,
-    remove_holders,
-    write_addresses,
-    forget_addresses,
-    attach_docker,
-    run_service,
     list_one_offs,
-    remove_one_offs,
     find_release_image,
     survey_projects,
     await_members,
@@ -117,13 +110,7 @@ UNLOCKED: tuple[Any, ...] = (
     list_logging,
     read_logs,
     read_stop_hooks,
-    send_archive,
-    serve_changes,
-    serve_sparse_files,
-    send_entries,
-    describe_source,
     read_labels,
-    send_image,
     describe_image,
     list_image_volumes,
     survey_moves,
@@ -145,12 +132,27 @@ UNLOCKED: tuple[Any, ...] = (
     foresee_recreations,
     send_saved_files,
     send_container_files,
-    receive_container_files,
 )
+UNLOCKED: tuple[Any, ...] = (
+    *READING,
+    hold_addresses,
+    remove_holders,
+    write_addresses,
+    forget_addresses,
+    attach_docker,
+    run_service,
+    remove_one_offs,
+    receive_container_files,
+    send_archive,
+    serve_changes,
+    serve_sparse_files,
+    send_entries,
+    describe_source,
+    send_image,
+)
+COMPARING: tuple[Any, ...] = (inspect_project, compare_files, require_room)
 WAITING: tuple[Any, ...] = (
-    inspect_project,
-    compare_files,
-    require_room,
+    *COMPARING,
     stop_services,
     start_containers,
     remove_services,
@@ -214,6 +216,8 @@ INSPECTING: tuple[Any, ...] = (
     list_sharing_groups,
 )
 """Those of the above that may take long, and change nothing."""
+ALLOWED_IN_DRY_RUN = (*READING, *COMPARING)
+"""These leave nothing behind but cached digests. The tool sends no other request in a dry run."""
 
 
 @contextlib.contextmanager

@@ -47,9 +47,17 @@ PATHS = {
 
 class EngineApi:
     """A client of the Docker Engine API over a stream. The first call connects, and negotiates the API
-    version."""
+    version. With ``is_dry_run``, it only reads."""
 
-    def __init__(self, open_stream: OpenStream, host: Host, record: Recorder = discard_record) -> None:
+    def __init__(
+        self,
+        open_stream: OpenStream,
+        host: Host,
+        record: Recorder = discard_record,
+        *,
+        is_dry_run: bool = False,
+    ) -> None:
+        self._is_dry_run = is_dry_run
         self._open_stream = open_stream
         self._host = host
         self._record = record
@@ -82,7 +90,9 @@ class EngineApi:
         try:
             with record_api_call(self._record, host, f"engine: {doing}"), translate_sdk_errors(doing, host):
                 with self._lock:
-                    self._client = self._client or DockerStreamClient(self._open_stream)
+                    self._client = self._client or DockerStreamClient(
+                        self._open_stream, is_dry_run=self._is_dry_run
+                    )
                 yield self._client
         except EngineError as e:
             if e.status not in fine:

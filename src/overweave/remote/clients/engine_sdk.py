@@ -36,8 +36,8 @@ class DockerStreamClient(StreamSession, docker.APIClient):  # type: ignore[misc]
     """A Docker SDK client that sends all requests over streams to the engine's socket, instead of over
     TCP."""
 
-    def __init__(self, open_stream: OpenStream) -> None:
-        adapter = StreamAdapter(open_stream, timeout=CALL_TIMEOUT_SECONDS)
+    def __init__(self, open_stream: OpenStream, *, is_dry_run: bool) -> None:
+        adapter = StreamAdapter(open_stream, timeout=CALL_TIMEOUT_SECONDS, is_dry_run=is_dry_run)
         super().__init__(
             adapter, base_url=f"tcp://{PLACEHOLDER_HOST}:2375", version="auto", timeout=CALL_TIMEOUT_SECONDS
         )

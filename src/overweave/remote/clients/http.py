@@ -16,6 +16,7 @@ import requests.adapters
 import urllib3
 import urllib3.connection
 
+from overweave.core.errors import WriteInDryRun
 from overweave.core.protocols import Stream
 
 from .calls import OpenStream
@@ -154,9 +155,17 @@ class _SinglePoolManager:
 class StreamAdapter(requests.adapters.HTTPAdapter):
     """Sends every request of a session over streams that ``open_stream`` makes, kept open between calls."""
 
-    def __init__(self, open_stream: OpenStream, *, timeout: float) -> None:
+    def __init__(self, open_stream: OpenStream, *, timeout: float, is_dry_run: bool = False) -> None:
         self.pool = _StreamConnectionPool(open_stream, timeout)
+        self._is_dry_run = is_dry_run
         super().__init__()
+
+    def send(self, request: requests.PreparedRequest, *args: Any, **kwargs: Any) -> requests.Response:
+        """Send a request. A dry run may only GET, by which engines, Consul and etcd change nothing."""
+        if self._is_dry_run and request.method != "GET":
+            # The query may have a value from the store.
+            raise WriteInDryRun(f"send {request.method} {request.path_url.partition('?')[0]}")
+        return super().send(request, *args, **kwargs)
 
     def init_poolmanager(self, *args: Any, **kwargs: Any) -> None:
         """Install a pool manager that gives every request this adapter's streams."""

@@ -17,7 +17,14 @@ import fabric
 import paramiko
 
 from overweave.core.command import Change, Command, CommandResult, Query, Secret
-from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, SudoProblem, quote_command
+from overweave.core.errors import (
+    CommandFailed,
+    ConnectionProblem,
+    OverweaveError,
+    SudoProblem,
+    WriteInDryRun,
+    quote_command,
+)
 from overweave.core.model import Host
 from overweave.core.parallel import CancelFlag
 from overweave.core.protocols import CallRecord, Engine, Recorder, Stream, discard_record
@@ -72,7 +79,8 @@ class SshHost:
     """The ssh access to one host: runs commands as root, opens TCP connections from it, and calls its Docker
     API. All of these may run at the same time.
 
-    It implements `Writer`. The ``jump_hosts`` belong to the caller, who closes them after the hosts.
+    It implements `Writer`. The ``jump_hosts`` belong to the caller, who closes them after the hosts. With
+    ``is_dry_run``, it refuses each `Change`.
     """
 
     def __init__(
@@ -85,8 +93,10 @@ class SshHost:
         jump_hosts: JumpHosts,
         accept_new_host_keys: bool = False,
         record: Recorder = discard_record,
+        is_dry_run: bool = False,
     ) -> None:
         self.host = host
+        self._is_dry_run = is_dry_run
         self._record = record
         self._mark = make_mark()
         self._print_mark = Command(("printf", r"%s\n", self._mark)).to_shell_line()
@@ -158,6 +168,7 @@ class SshHost:
     def do_all(self, changes: Sequence[Change]) -> Generator[CommandResult, None, None]:
         """Run changing commands in order and yield their results. Raises `CommandFailed` at the first that
         fails."""
+        self._admit(*changes)
         results = self._run_commands(changes, grace_seconds=SHORT_CHANGE_SECONDS)
         try:
             for result in results:
@@ -174,6 +185,7 @@ class SshHost:
 
     def start(self, command: Query | Change) -> Stream:
         """Start a program on the host, and return a stream to its input and output."""
+        self._admit(command)
         started = time.monotonic()
         channel = self._start_command(command)
         stream = NoiseSkippingStream(channel, self._mark, partial(self._explain_ended_session, channel))
@@ -190,6 +202,12 @@ class SshHost:
     def stream(self, address: str, port: int) -> Stream:
         """Open a TCP connection from the host to an address and port."""
         return self._ports.stream(address, port)
+
+    def _admit(self, *commands: Command) -> None:
+        """Raise `WriteInDryRun` if this is a dry run, and a command is no query."""
+        for command in commands:
+            if self._is_dry_run and not isinstance(command, Query):
+                raise WriteInDryRun(f"run {quote_command(str(command))}", host=self.host.name)
 
     def _record_call(self, description: str, started: float, outcome: str, output: str = "") -> None:
         """Record a call with its duration and outcome, with the sudo password redacted."""

@@ -82,6 +82,7 @@ class ConsulHttp:
     - ``record``: a function that records each API call.
     - ``token``: a function that returns the token for the next call, or None if there is none.
     - ``logs``: the command that shows the store's log.
+    - ``is_dry_run``: whether it refuses to write.
     """
 
     def __init__(
@@ -91,9 +92,12 @@ class ConsulHttp:
         record: Recorder = discard_record,
         token: Callable[[], Secret | None] = lambda: None,
         logs: str = "docker logs consul",
+        *,
+        is_dry_run: bool = False,
     ) -> None:
         self._logs = logs
-        self._client = _IsolatedConsulClient(StreamAdapter(open_stream, timeout=TIMEOUT_SECONDS))
+        adapter = StreamAdapter(open_stream, timeout=TIMEOUT_SECONDS, is_dry_run=is_dry_run)
+        self._client = _IsolatedConsulClient(adapter)
         self._token = token
         self._where = where
         self._record = record

@@ -30,6 +30,7 @@ class EtcdHttp:
     - ``where``: the store's name in error messages, such as ``etcd on host1``.
     - ``record``: a function that records each API call.
     - ``logs``: the command that shows the store's log.
+    - ``is_dry_run``: whether it refuses to write.
     """
 
     def __init__(
@@ -38,8 +39,12 @@ class EtcdHttp:
         where: str,
         record: Recorder = discard_record,
         logs: str = "docker logs etcd",
+        *,
+        is_dry_run: bool = False,
     ) -> None:
-        self._session = StreamSession(StreamAdapter(open_stream, timeout=TIMEOUT_SECONDS))
+        self._session = StreamSession(
+            StreamAdapter(open_stream, timeout=TIMEOUT_SECONDS, is_dry_run=is_dry_run)
+        )
         self._where, self._record, self._logs = where, record, logs
 
     def leader(self) -> str:
