@@ -58,6 +58,7 @@ def plan_deployment(
     """
     problems = run_preflight_checks(facts, replace_network=replace_network) if known is None else known
     raise_refusals(findings_to_refusals(downgrade_other_host_errors(problems, about) if about else problems))
+    # Each backend has its plan in deploy.py, as in backends/cluster_store/deploy.py.
     overlay = backend_of(facts.fleet).plan_deploy(facts, batch)
     plan = _add_tunnel_and_monitors(overlay, facts, batch)
     raise_refusals(check_other_hosts_unchanged(plan, about) if about else ())

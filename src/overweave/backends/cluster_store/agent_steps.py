@@ -9,17 +9,48 @@ from overweave.core.image_names import normalise_image_name
 from overweave.core.model import CONTAINER, SERVICE, SPEC_LABEL, Fleet, compute_spec_digest
 from overweave.core.render import render_template
 from overweave.remote.facts.docker.engine import Engine
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.steps import RemoveContainer, RemoveVolume, RunContainer, StartContainer, Step
+from overweave.remote.steps import (
+    AwaitLeader,
+    RemoveContainer,
+    RemoveVolume,
+    RunContainer,
+    StartContainer,
+    Step,
+)
 
 from . import store_agent
+from .facts.cluster import ClusterFacts
+from .facts.credentials import render_secrets_file
 from .facts.service import SPEC_DIGEST_VARIABLE, UNIT, UNIT_FILE, StoreService
 from .host_facts import StoreHost
 from .steps.store_program import MoveStore, RemoveService, RunService, StartService
 from .stores import consul, etcd
 
 
-def plan_store_agent(fleet: Fleet, host: HostFacts, config: str, *, force_restart: bool) -> list[Step]:
+def plan_store_run(facts: FleetFacts, host: HostFacts, config: str) -> tuple[list[Step], list[Step]]:
+    """Return the steps that start a host's Consul or etcd, and those that wait for a leader."""
+    if not store_agent.can_inspect_agent(facts.fleet, host):
+        return [], []
+    cluster = facts.part(ClusterFacts)
+    has_other_secrets = bool(cluster.credentials) and _has_outdated_secrets(facts, host)
+    if run := _plan_store_agent(facts.fleet, host, config, force_restart=has_other_secrets):
+        return run, [AwaitLeader(host.name, "the engines need a store that answers")]
+    if cluster.store and not cluster.store.leader:
+        return [], [AwaitLeader(host.name, "the store runs and has no leader")]
+    return [], []
+
+
+def _has_outdated_secrets(facts: FleetFacts, host: HostFacts) -> bool:
+    """Return whether the host's Consul secrets file differs from the fleet's current tokens and keys."""
+    cluster = facts.part(ClusterFacts)
+    assert cluster.credentials is not None
+    wanted = render_secrets_file(cluster.credentials, server=host.name in facts.fleet.servers)
+    return host.part(StoreHost).credentials.files.get(consul.SECRETS) != wanted
+
+
+def _plan_store_agent(fleet: Fleet, host: HostFacts, config: str, *, force_restart: bool) -> list[Step]:
     """Return the steps that make a host run Consul or etcd with the configuration text ``config``, or none
     if it already does.
 
@@ -59,7 +90,7 @@ def _plan_store_container(fleet: Fleet, host: HostFacts, config: str, force_rest
 
 
 def _build_run_container_step(fleet: Fleet, host: HostFacts, config: str, why: str) -> RunContainer:
-    """Return the step that runs the Consul or etcd container. ``why`` is the reason shown in the plan."""
+    """Return the step that runs Consul or etcd in a container on the host's network."""
     if fleet.store.is_etcd:
         return RunContainer(host.name, why, etcd.CONTAINER, etcd.build_container_spec(fleet.store, config))
     return RunContainer(host.name, why, consul.CONTAINER, consul.build_container_spec(fleet.store, config))

@@ -35,11 +35,27 @@ from overweave.remote.steps import (
 
 from . import agent_steps, batches, store_agent
 from . import host as cluster_host
+from .docker_service import plan_engine_configuration
 from .facts.cluster import ClusterFacts
-from .host_steps import HostSteps, StoreDeployContext, plan_host_steps
+from .host_steps import HostSteps, StoreDeployContext, add_other_files, sort_into_phases
 from .steps.consul_servers import AwaitAgent
 from .steps.store_keys import GrantAccess
 from .steps.store_program import MoveStore
+
+
+def plan_host_steps(context: StoreDeployContext, name: str) -> HostSteps:
+    """Plan one host: its docker.service, its other files, and the start of its Consul or etcd."""
+    facts, host = context.facts, context.facts.hosts[name]
+    certificate = cluster_host.issue_host_certificate(facts, host, context.advertise[name].address)
+    drop_in, restart = plan_engine_configuration(
+        facts, host, context.advertise, certificate, store_is_new=context.store_is_new
+    )
+    files, restart = add_other_files(context, name, certificate, drop_in, restart)
+    run: list[Step] = []
+    wait: list[Step] = []
+    if name in facts.fleet.agents:
+        run, wait = agent_steps.plan_store_run(facts, host, context.render_config(name))
+    return sort_into_phases(context, name, files, restart, run, wait if name in facts.fleet.servers else [])
 
 
 @frozen
@@ -261,7 +277,7 @@ def plan_store_start(facts: FleetFacts) -> Plan:
         if not store_agent.can_inspect_agent(fleet, host):
             continue
         config = cluster_host.render_store_config(facts, advertise, name)
-        run, wait = cluster_host.plan_store_run(facts, host, config)
+        run, wait = agent_steps.plan_store_run(facts, host, config)
         image_steps = [step for step in provide_images(fleet, host) if step.image == fleet.store.image]
         certificate = cluster_host.issue_host_certificate(facts, host, advertise[name].address)
         steps += [

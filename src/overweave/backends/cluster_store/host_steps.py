@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cached_property
 
+from overweave.core.command import Secret
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.network.engines.images import provide_images
@@ -81,11 +82,19 @@ class HostSteps:
     """The engine, in its batch; also its server if the store keeps its quorum."""
 
 
-def plan_host_steps(context: StoreDeployContext, name: str) -> HostSteps:
-    """Return one host's deployment steps, sorted into the phases in which they can run."""
+def sort_into_phases(
+    context: StoreDeployContext,
+    name: str,
+    files: list[Step],
+    restart: list[Step],
+    run: list[Step],
+    wait: list[Step],
+) -> HostSteps:
+    """Sort one host's steps into the phases in which they can run: its ``files``, the ``restart`` of its
+    engine, and those that ``run`` its store and ``wait`` for it. Add its images and units."""
     fleet, host = context.fleet, context.facts.hosts[name]
-    files, restart = _plan_files_and_restart(context, name)
-    run, wait = _plan_store_run_and_wait(context, name, engine_restarts=bool(restart))
+    if name in fleet.servers:
+        run, wait = _add_server_steps(context, name, run, wait, engine_restarts=bool(restart))
     units = _plan_boot_and_backup_units(context, name)
     # The boot unit starts with the engine, and takes a second of a processor to find that it has no overlay.
     if not restart or host.uses_store or not host.running:
@@ -133,21 +142,16 @@ def _plan_boot_and_backup_units(context: StoreDeployContext, name: str) -> list[
     ]
 
 
-def _plan_files_and_restart(context: StoreDeployContext, name: str) -> tuple[list[Step], list[Step]]:
-    """Return the steps that write a host's Docker and store configuration and credentials, and those that
-    restart Docker if needed."""
+def add_other_files(
+    context: StoreDeployContext,
+    name: str,
+    certificate: Secret | None,
+    engine_files: list[Step],
+    restart: list[Step],
+) -> tuple[list[Step], list[Step]]:
+    """Add the store's settings and the credentials to the steps for a host's docker.service. Return the steps
+    for all files, and those of the ``restart``."""
     fleet, facts, host = context.fleet, context.facts, context.facts.hosts[name]
-    advertise = context.advertise[name]
-    servers = [context.peers[server.name] for server in fleet.store_hosts]
-    certificate = cluster_host.issue_host_certificate(facts, host, advertise.address)
-    engine_files, restart = cluster_host.plan_engine_configuration(
-        host,
-        cluster_host.build_cluster_flags(fleet, servers, advertise),
-        facts,
-        advertise,
-        certificate,
-        store_is_new=context.store_is_new,
-    )
     files = [
         *remove_left_over_probes(host),
         *engine_files,
@@ -171,17 +175,11 @@ def _plan_files_and_restart(context: StoreDeployContext, name: str) -> tuple[lis
     return [*files, *write_certificate], restart
 
 
-def _plan_store_run_and_wait(
-    context: StoreDeployContext, name: str, *, engine_restarts: bool
+def _add_server_steps(
+    context: StoreDeployContext, name: str, run: list[Step], wait: list[Step], *, engine_restarts: bool
 ) -> tuple[list[Step], list[Step]]:
-    """Return the steps that run the host's store server or agent, and those that wait for it before the next
-    phase."""
+    """Return ``run`` and ``wait`` with what a server needs beside them: a new address, and its quorum."""
     fleet, facts = context.fleet, context.facts
-    if name not in fleet.agents:
-        return [], []
-    run, wait = cluster_host.plan_store_run(facts, facts.hosts[name], context.render_config(name))
-    if name not in fleet.servers:
-        return run, []
     address = context.peers[name]
     cluster = facts.part(ClusterFacts)
     if cluster.store and cluster.store.members.get(name, address) != address:

@@ -13,7 +13,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan, RemoveFile, RemoveNetwork, Stage, Step
 
-from . import agent_steps, backup_timer, drop_in
+from . import agent_steps, backup_timer, docker_service
 from .facts.cluster import ClusterFacts
 from .host_facts import StoreHost
 from .stores import consul, etcd
@@ -101,7 +101,7 @@ def plan_host_restore(host: HostFacts, *, store_is_down: bool = False) -> list[S
     ]
     unit = host.unit
     if isinstance(unit, DockerUnit):
-        steps += drop_in.plan_drop_in_removal(host, unit, TEARDOWN_REASON)
+        steps += docker_service.plan_drop_in_removal(host, unit, TEARDOWN_REASON)
         has_flags = any(argument.startswith("--cluster-") for argument in unit.arguments)
         if (unit.drop_in or has_flags) and "--cluster-" not in unit.environment:
             steps.append(make_restart_step(host.name, "without the cluster flags", host.engine))

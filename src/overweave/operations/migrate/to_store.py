@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import cached_property
 
-from overweave.backends.cluster_store import drop_in
+from overweave.backends.cluster_store import docker_service
 from overweave.backends.swarm.nodes import list_foreign_nodes
 from overweave.backends.swarm.steps.nodes import ChangeRole
 from overweave.backends.swarm.user_contents import list_contents
@@ -142,7 +142,7 @@ def _plan_engine_restart(site: MigrationState, name: str) -> Iterator[Step]:
     host, text = site.host(name), site.records[name].drop_in
     assert isinstance(host.unit, DockerUnit)
     if host.unit.drop_in != text:
-        yield drop_in.plan_drop_in_write(host, host.unit, "the engine needs the cluster flags", text)
+        yield docker_service.plan_drop_in_write(host, host.unit, "the engine needs the cluster flags", text)
     yield RestartEngine(name, "with the cluster flags")
     if name in site.store_container_hosts:
         yield AwaitLeader(name, "Consul restarts with its engine")

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from functools import cached_property
 
 from overweave.agent.model.addresses import HOLD_LABEL
-from overweave.backends.cluster_store import drop_in
+from overweave.backends.cluster_store import docker_service
 from overweave.backends.cluster_store.teardown import remove_store
 from overweave.core.command import Secret
 from overweave.core.frozen import frozen
@@ -143,7 +143,7 @@ def _plan_engine_restart(site: MigrationState, name: str) -> Iterator[Step]:
     host = site.host(name)
     if site.has_store_flags(name):
         assert isinstance(host.unit, DockerUnit)
-        yield from drop_in.plan_drop_in_removal(
+        yield from docker_service.plan_drop_in_removal(
             host, host.unit, "an engine with a cluster store can't join a swarm"
         )
     yield RestartEngine(name, "without the cluster flags")

@@ -8,7 +8,7 @@ import pytest
 from tests.golden.site import Site
 from tests.golden.test_plans import make_deployed_site
 
-from overweave.backends.cluster_store.host import build_cluster_flags, compute_heartbeat_and_ttl
+from overweave.backends.cluster_store.docker_service import build_cluster_flags, compute_heartbeat_and_ttl
 from overweave.core.model import Batch, Store
 from overweave.deploy.plan import plan_deployment
 from overweave.fleet.interface.advertise import Advertise

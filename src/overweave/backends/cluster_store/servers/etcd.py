@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from overweave.backends.cluster_store import agent_steps, batches, store_agent
 from overweave.backends.cluster_store import host as cluster_host
+from overweave.backends.cluster_store.docker_service import plan_engine_configuration
 from overweave.backends.cluster_store.facts import etcd as etcd_facts
 from overweave.backends.cluster_store.facts.etcd import ServerState
 from overweave.backends.cluster_store.host_facts import StoreHost
@@ -170,17 +171,13 @@ def _plan_engine_restarts(
     """Return the stages that restart the engines in turn with the new server list. The leader's engine
     restarts last, which costs the fewest elections."""
     fleet = facts.fleet
-    servers = [advertise[name].address for name in fleet.servers]
     running = {*fleet.servers, *(s.host for s in cluster.servers if s.alive)}
     order = sorted(fleet.names, key=lambda name: (name in running, name == cluster.leading))
     steps_by_host: dict[str, list[Step]] = {}
     for name in order:
         host = facts.hosts[name]
         certificate = cluster_host.issue_host_certificate(facts, host, advertise[name].address)
-        wanted_flags = cluster_host.build_cluster_flags(fleet, servers, advertise[name])
-        files, restart = cluster_host.plan_engine_configuration(
-            host, wanted_flags, facts, advertise[name], certificate, store_is_new=False
-        )
+        files, restart = plan_engine_configuration(facts, host, advertise, certificate, store_is_new=False)
         if files or restart:
             wait = [AwaitLeader(name, f"{fleet.store.title} restarts with its engine")]
             steps_by_host[name] = [*files, *restart, *(wait if restart and name in running else [])]
