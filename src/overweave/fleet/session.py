@@ -5,12 +5,13 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 import fabric
 
 from overweave.core.command import query
-from overweave.core.errors import ConnectionProblem, EngineSilent, Interrupted, OverweaveError, Refused
+from overweave.core.errors import ConnectionProblem, EngineSilent, Interrupted, OverweaveError, WriteInDryRun
 from overweave.core.model import Fleet
 from overweave.core.not_asked import (
     UnreachableHosts,
@@ -54,7 +55,7 @@ class Session:
     - ``turns``: the lock that keeps concurrent read-only runs from probing at the same time; None if this
       run has the hosts to itself.
     - ``early_facts``: waits for the hosts' facts, if `begin_gathering` has asked for them.
-    - ``is_dry_run``: whether applying a plan is refused.
+    - ``is_dry_run``: whether plans are refused, and all requests that would change a host.
     - ``before_plans``: what gets each plan before it is applied, and may raise to prevent that.
     - ``admitted``: the plans that this run has begun to apply.
     """
@@ -98,12 +99,9 @@ class Session:
         )
 
     def admit(self, plan: Plan) -> Plan:
-        """Return a plan that may be applied. Raises `Refused` in a dry run, or what `before_plans` raise."""
+        """Return a plan that may be applied. Raises `WriteInDryRun`, or what `before_plans` raise."""
         if self.is_dry_run:
-            raise Refused(
-                f"a dry run changes nothing, and was about to {next(iter(plan.steps), 'apply a plan')}",
-                hint="no host was changed; please report this as a bug",
-            )
+            raise WriteInDryRun(str(next(iter(plan.steps), "apply a plan")))
         for call in self.before_plans:
             call(plan)
         self.admitted.append(plan)
@@ -250,10 +248,11 @@ def connect(
             fleet.host(name),
             config.clone(),
             cancel=cancel,
-            engine_over=EngineApi,
+            engine_over=partial(EngineApi, is_dry_run=is_dry_run),
             jump_hosts=jump_hosts,
             accept_new_host_keys=accept_new_host_keys,
             record=record,
+            is_dry_run=is_dry_run,
         )
         ssh_hosts[name].open()
 

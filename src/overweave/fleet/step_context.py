@@ -44,4 +44,5 @@ def build_step_context(session: Session) -> StepContext:
         unstarted=session.unstarted,
         record=session.record,
         admit=session.admit,
+        is_dry_run=session.is_dry_run,
     )

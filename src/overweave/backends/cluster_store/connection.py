@@ -47,7 +47,9 @@ def make_etcd_client(session: Session, at: str = "", server: str = "") -> EtcdSt
         return TlsStream(stream, issuer.build_operator_pem(), seconds=etcd.TIMEOUT_SECONDS)
 
     description = f"etcd {f'at {server}, from' if server else 'on'} {host.host.name}"
-    return etcd.EtcdHttp(open_tls_stream, description, session.record, store.logs)
+    return etcd.EtcdHttp(
+        open_tls_stream, description, session.record, store.logs, is_dry_run=session.is_dry_run
+    )
 
 
 def make_consul_client(session: Session, at: str = "") -> ClusterStore:
@@ -68,6 +70,7 @@ def make_consul_client(session: Session, at: str = "") -> ClusterStore:
         # The credentials may be found only after this client is made.
         lambda: known.strongest_token if (known := session.found.part(ClusterFacts).credentials) else None,
         store.logs,
+        is_dry_run=session.is_dry_run,
     )
 
 

@@ -25,7 +25,7 @@ from overweave.agent.project.base.frames import (
     encode_frame,
 )
 from overweave.agent.project.base.host_project import HostProject
-from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, Refused
+from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, Refused, WriteInDryRun
 from overweave.core.frozen import frozen
 from overweave.core.parallel import start_in_background
 from overweave.core.printable import to_safe_line
@@ -100,7 +100,13 @@ class RemoteProject:
         **keywords: P.kwargs,
     ) -> contextlib.closing[Request[Answer]]:
         """Begin to run a function of the hosts' program on a host. Its arguments travel as JSON on standard
-        input, and are in no log."""
+        input, and are in no log. Raises `WriteInDryRun` if a dry run asks for a change."""
+        if run.is_dry_run:
+            # Imported late: other runs need only a part of the program.
+            from overweave.agent.project.main import ALLOWED_IN_DRY_RUN
+
+            if request not in ALLOWED_IN_DRY_RUN:
+                raise WriteInDryRun(f"request {request.__name__}", host=host)
         opened = Request[Answer](self, run, host, request.__name__)
         opened.send(REQUEST, (request.__name__, self.name, values, keywords))
         return contextlib.closing(opened)

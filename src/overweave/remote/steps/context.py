@@ -42,6 +42,7 @@ class StepContext:
     - ``unstarted``: collects the non-fatal errors about containers that stayed down after a Docker
       restart.
     - ``admit``: returns the plan that may run, before its first step, or raises.
+    - ``is_dry_run``: whether requests that would change a host are refused.
     """
 
     writers: Mapping[str, Writer]
@@ -57,6 +58,7 @@ class StepContext:
     unstarted: list[OverweaveError] = field(default_factory=list)
     record: Recorder = discard_record
     admit: Callable[[Plan], Plan] = lambda plan: plan
+    is_dry_run: bool = False
 
     def do(self, host: str, change: Change) -> CommandResult:
         """Run a changing command on a host. Raises `CommandFailed` if it fails."""
