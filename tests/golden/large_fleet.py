@@ -95,7 +95,7 @@ class LargeFleet:
 
     def status(self):
         facts = self.deployed.facts()
-        return lambda: render_reports(text.render_status(summarize(facts)))
+        return lambda: render_reports(text.render_status(summarize(facts), has_store=True))
 
     def proof_text(self):
         proof = self.proof()

@@ -240,7 +240,7 @@ def gather_and_render(outputs, engine):
         facts = FleetFacts(fleet, {"web1": gather_host(reader)})
         state = summarize(facts)
         json.dumps(data.status_to_json(state))
-        terminal.SafeConsole(file=io.StringIO()).print(text.render_status(state))
+        terminal.SafeConsole(file=io.StringIO()).print(text.render_status(state, has_store=True))
         json.dumps(data.plan(plan_teardown(facts)))
         json.dumps(data.plan(plan_deployment(facts)))
 

@@ -78,7 +78,7 @@ def test_reports_contain_no_control_characters(word):
         matrix_text.matrix(matrix),
         findings_text.render_preflight(Preflight((word,), (finding,), 1.0)),
         plan_text.render_plan(plan, [word]),
-        text.render_status(state),
+        text.render_status(state, has_store=True),
     ):
         assert is_terminal_safe(render_to_string(report))
 

@@ -3,10 +3,10 @@
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.model import MANAGER_PORT, VXLAN_PORT
-from overweave.deploy.backend_removal import Removal
 from overweave.fleet.interface.checks import FIRST, Checks, Needs
 from overweave.fleet.interface.control_plane import ControlPlane, Membership
 from overweave.fleet.interface.ports import RequiredPort
+from overweave.fleet.interface.removal import Removal
 from overweave.fleet.interface.traits import Traits
 from overweave.network.base_backend import PROOF_RECORDS
 from overweave.network.driver.backend import OverlayDriverBackend

@@ -7,8 +7,6 @@ from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, parse_docker_version
-from overweave.core.errors import Refused
 from overweave.core.model import DEFAULT_STORE_IMAGES, Fleet
 from overweave.fleet.interface.traits import Traits, Words
 from overweave.fleet.session import Session
@@ -22,8 +20,8 @@ from .connection import make_store_client, refuse_without_consul
 from .facts.cluster import ClusterFacts
 
 if TYPE_CHECKING:
-    from overweave.deploy.backend_removal import Removal
     from overweave.fleet.interface.checks import Checks
+    from overweave.fleet.interface.removal import Removal
 
 
 PROOF_KEY_PREFIX = "overweave/proven/"
@@ -42,7 +40,7 @@ class ClusterStoreBackend(OverlayDriverBackend):
         "containers' endpoints: they run on, cut off",
         not_joined="has no cluster store",
         engines_register=True,
-        words=Words("store", "server of the store", "has the store", "store: ", gossip=True),
+        words=Words("store", "server of the store", "has the store", "store: "),
     )
 
     gather_details = staticmethod(gather.gather_details)
@@ -86,15 +84,6 @@ class ClusterStoreBackend(OverlayDriverBackend):
     def images(self, fleet: Fleet) -> tuple[str, ...]:
         """Return the images that this backend runs: only the store's."""
         return (fleet.store.image,)
-
-    def refuse_version(self, version: str) -> list[Refused]:
-        """Return a refusal if this Docker version no longer supports a cluster store."""
-        if parse_docker_version(version) < FIRST_WITHOUT_A_STORE:
-            return []
-        message = f"Docker {version} has no cluster store, and would not start with the flags for it"
-        return [
-            Refused(message, hint="`overweave runbook.leave-cluster-store` moves the fleet to a swarm first")
-        ]
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> None:
         """Create a new CA for the store, and keep it in the session for the next plan. Raises `Refused` if

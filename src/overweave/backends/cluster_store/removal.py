@@ -13,8 +13,7 @@ from overweave.core.model import OWN_PREFIXES, Host
 from overweave.core.not_asked import NAME_ALL_HOSTS
 from overweave.core.protocols import Activity, EngineReader
 from overweave.core.waiting import holds_within
-from overweave.deploy.backend_removal import Removal
-from overweave.fleet.interface.removal import Dead
+from overweave.fleet.interface.removal import Dead, Removal
 from overweave.fleet.session import Session
 from overweave.network.planning import network_in_use
 from overweave.network.underlay.addresses import choose_advertise_addresses
@@ -108,14 +107,6 @@ class ClusterRemoval(Removal):
         """Plan removing the overlay, the store and Docker's cluster flags. ``alone`` means that the overlay's
         other hosts are dead."""
         return teardown.plan_teardown(facts, alone=alone)
-
-    def unseen_users(self, session: Session, facts: FleetFacts, plan: Plan) -> list[Refused]:
-        """Return a refusal if the store has containers on the overlay that are on none of these hosts."""
-        return check_store_only_containers(facts, plan, lambda name: session.hosts[name].engine)
-
-    def begin_destroy(self, session: Session) -> None:
-        """Do nothing. This backend need not delete the saved connectivity test result before a teardown,
-        because that result is in the store and is deleted with it."""
 
     def absent(self, facts: FleetFacts) -> dict[str, int]:
         """Map the address of every registered Docker engine and store server to a port that shows whether

@@ -7,9 +7,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.routed_config import FLANNEL, PEER_PORT
-from overweave.core.command import Secret
 from overweave.core.declared_networks import WantedNetwork
-from overweave.core.errors import Refused
 from overweave.core.findings import Severity
 from overweave.core.model import Batch
 from overweave.fleet.interface.backend import PerHostNetworks
@@ -24,12 +22,12 @@ from overweave.remote.steps import Plan
 
 from . import deploy, flannel, network, network_list, preflight, segments, status
 from .data_path import DATA_PATH
-from .facts.routed import KEY, RoutedFacts
+from .facts.routed import RoutedFacts
 from .steps.policy import SetPolicy
 
 if TYPE_CHECKING:
-    from overweave.deploy.backend_removal import Removal
     from overweave.fleet.interface.checks import Checks
+    from overweave.fleet.interface.removal import Removal
     from overweave.fleet.session import Session
 
 
@@ -112,18 +110,6 @@ class RoutedBackend(BaseBackend):
     ) -> PerHostNetworks:
         """Plan the further networks as segments: bridges that VXLAN devices join into one Ethernet."""
         return segments.plan_segments(facts, networks, ahead=ahead)
-
-    def list_agent_keys(self, facts: FleetFacts) -> dict[str, Secret]:
-        """Return the secret with which the hosts' agents authenticate each other, keyed by its file path.
-        Raises `Refused` if an agent is not up to date."""
-        key = facts.fleet.routed.key
-        assert key
-        for name in facts.fleet.names:
-            agent = facts.hosts[name].part(RoutedFacts)
-            if not agent.config or agent.key != key or deploy.plan_agent_update(name, agent, agent.config):
-                hint = "run `overweave deploy-overlay` first"
-                raise Refused("its agent is not as this version deploys it", host=name, hint=hint)
-        return {KEY: key}
 
     def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
         """Return the plan with steps that reconnect containers if it replaces the network, and with a list of

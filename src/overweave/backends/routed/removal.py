@@ -10,7 +10,7 @@ from overweave.core.errors import Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
 from overweave.core.model import Host
 from overweave.core.not_asked import NAME_ALL_HOSTS
-from overweave.deploy.backend_removal import Removal
+from overweave.fleet.interface.removal import Removal
 from overweave.fleet.session import Session
 from overweave.network.base_backend import PROOF_RECORDS
 from overweave.network.engines.images import forget_deployment

@@ -23,8 +23,8 @@ from . import deploy, endpoints, gather, managers, nodes, status, user_contents
 from .preflight import swarm_nodes
 
 if TYPE_CHECKING:
-    from overweave.deploy.backend_removal import Removal
     from overweave.fleet.interface.checks import Checks
+    from overweave.fleet.interface.removal import Removal
 
 SWARM_SETTLE_SECONDS = 75.0
 """Engines of a swarm whose gossip has split look for each other once a minute, and try for 10 s (moby,

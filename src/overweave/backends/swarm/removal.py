@@ -7,13 +7,11 @@ from dataclasses import replace
 
 from overweave.agent.gossip.memberlist import PORT as GOSSIP_PORT
 from overweave.core.errors import EngineError, Refused, raise_refusals
-from overweave.core.model import Fleet, Host
+from overweave.core.model import Host
 from overweave.core.protocols import Activity
 from overweave.core.waiting import holds_within
-from overweave.deploy.backend_removal import Removal
-from overweave.fleet.interface.removal import Dead
+from overweave.fleet.interface.removal import Dead, Removal
 from overweave.fleet.session import Session
-from overweave.network.planning import network_in_use
 from overweave.network.planning.fence import plan_fence
 from overweave.network.planning.planner import start_engines
 from overweave.remote.facts.base.parsing import normalize_ip
@@ -23,9 +21,8 @@ from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.steps import Plan, RemoveNode
 
 from . import leave, lost_quorum, replace_address, teardown, user_contents
-from .managers import add_manager_marks, list_locked_managers
+from .managers import list_locked_managers
 from .nodes import is_removed_node, list_foreign_nodes
-from .steps.nodes import ChangeRole
 from .user_contents import list_hosts_joined_by_deploy
 
 NODE_DOWN_SECONDS = 30.0
@@ -73,17 +70,6 @@ class SwarmRemoval(Removal):
         nodes = {id_: node for id_, node in facts.swarm.nodes.items() if id_ not in gone}
         return replace(facts, swarm=replace(facts.swarm, nodes=nodes))
 
-    def with_successor(self, fleet: Fleet, name: str, plan: Plan) -> Fleet:
-        """Return the fleet with the replacement host ``name`` marked as a manager, if ``plan`` demotes the
-        machine that it replaces.
-
-        Nothing is marked if the inventory sets the number of managers.
-        """
-        if fleet.swarm.managers or not any(isinstance(step, ChangeRole) for step in plan.steps):
-            return fleet
-        # The old machine was a manager, and the swarm would have one too few.
-        return add_manager_marks(fleet, [name])
-
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
         """Plan to start the engines that are down."""
         return start_engines(facts)
@@ -115,7 +101,6 @@ class SwarmRemoval(Removal):
             forget = dead.forget()
             rest = dead.teardown(self.facts_after(facts, forget))
             return Plan(forget.stages + rest.stages)
-        raise_refusals(network_in_use.check_network_unused(facts))
         dead.refuse_unless_gone(facts)
         survivor = next(iter(lost_quorum.find_surviving_managers(facts)), "")
         if not survivor:

@@ -67,7 +67,7 @@ def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
             "verdict": status_verdict.format_status_verdict(state, missing),
         }
         report = Group(
-            text.render_status(state),
+            text.render_status(state, has_store=facts.fleet.has_store),
             *render_projects(facts),
             *findings_text.render_findings(findings),
             *status_verdict.render_status_footer(state, missing),

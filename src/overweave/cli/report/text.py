@@ -63,7 +63,7 @@ def render_backends(result: FleetBackendSupport) -> RenderableType:
     return Group(table, *rest, f"auto: {result.chosen}, for {result.why}")
 
 
-def render_status(result: State) -> RenderableType:
+def render_status(result: State, *, has_store: bool = False) -> RenderableType:
     """Render the fleet's state: one row per host, then the store, the gossip and the networks."""
     tunnel = ["tunnel"] if any(host.tunnel for host in result.hosts) else []
     table = create_plain_table(
@@ -84,7 +84,7 @@ def render_status(result: State) -> RenderableType:
     parts: list[RenderableType] = [table, *rest, result.words.label + result.store]
     if len(result.islands) == 1 and all(h.sees == len(result.hosts) - 1 for h in result.hosts):
         parts.append("gossip: whole")
-    elif result.words.gossip:
+    elif has_store:
         islands = join_truncated([format_host_names(island) for island in result.islands], " | ")
         parts.append(Text(f"gossip: {islands or 'none'}", style="red"))
     return apply_hanging_indent(

@@ -12,7 +12,6 @@ from dataclasses import field
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Any
 
-from overweave.core.command import Secret
 from overweave.core.declared_networks import WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding
@@ -33,7 +32,7 @@ if TYPE_CHECKING:
     from .advertise import Advertise
     from .checks import Checks
     from .data_path import DataPath
-    from .removal import RemovalInterface
+    from .removal import Removal
     from .traits import Traits
 
 
@@ -70,7 +69,7 @@ class Backend(ABC):
 
     @property
     @abstractmethod
-    def removal(self) -> RemovalInterface:
+    def removal(self) -> Removal:
         """The backend's planner for removing single hosts and for tearing down the network."""
 
     # Facts
@@ -178,10 +177,6 @@ class Backend(ABC):
         hosts."""
         return []
 
-    def refuse_version(self, version: str) -> list[Refused]:
-        """Return the refusals against upgrading the engines to this Docker version."""
-        return []
-
     def network_users(self, facts: FleetFacts, network: str) -> list[Refused]:
         """Return a refusal for everything that keeps a network in use, other than the hosts' containers."""
         return []
@@ -214,11 +209,6 @@ class Backend(ABC):
         raise Refused(
             f"this {self.traits.noun} has no certificates to replace", hint="there is nothing to do"
         )
-
-    def list_agent_keys(self, facts: FleetFacts) -> dict[str, Secret]:
-        """Return the secret keys that the backend's services on all hosts share, by file path, for key
-        rotation. Raises `Refused` if they can't change now."""
-        return {}
 
     def store(self, session: Session, at: str = "") -> KeyValue | None:
         """Return the key-value store that the backend's steps write to, or None if it has none. It is reached

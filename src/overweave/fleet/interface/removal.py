@@ -6,8 +6,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import Protocol
 
-from overweave.core.errors import Refused
-from overweave.core.model import Fleet, Host
+from overweave.core.model import Host
 from overweave.fleet.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
@@ -22,16 +21,16 @@ class Dead(Protocol):
         """Plan the removal of the dead hosts, as `remove-host --dead` does."""
 
     def refuse_unless_gone(self, facts: FleetFacts) -> None:
-        """Check that exactly the named hosts are gone. Raises `Refused` if other hosts are also missing, or
-        if a named host answers."""
+        """Raise `Refused` if the overlay is in use, if other hosts than the named ones are missing, or if a
+        named host answers."""
 
     def teardown(self, facts: FleetFacts, *, alone: bool = False) -> Plan:
         """Plan the teardown of the remaining hosts. With ``alone`` the plan disregards the absent hosts."""
 
 
-class RemovalInterface(ABC):
-    """The interface for planning the removal of a live host, of a dead host, or of the whole network.
-    Backends subclass `backend_removal.Removal`, which needs only those three plans."""
+class Removal(ABC):
+    """Plans the removal of a live host, of a dead host, and of the whole network. A subclass needs only
+    those three plans."""
 
     readdress_cost = "Its engine restarts for that"
     """What it costs a host to get another address."""
@@ -71,11 +70,6 @@ class RemovalInterface(ABC):
         deployment."""
         return facts
 
-    def with_successor(self, fleet: Fleet, name: str, plan: Plan) -> Fleet:
-        """Return the fleet with the role of the dead host ``name`` given to the replacement machine of the
-        same name. ``plan`` is the dead host's removal."""
-        return fleet
-
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
         """Plan the steps that must run before the network's teardown can be planned. ``alone`` says that all
         absent machines are known to be dead."""
@@ -86,19 +80,12 @@ class RemovalInterface(ABC):
         """Plan the teardown of the overlay. ``alone`` says that all machines that are `absent` are known to
         be dead."""
 
-    def unseen_users(self, session: Session, facts: FleetFacts, plan: Plan) -> list[Refused]:
-        """Return refusals for containers on the overlay that only the control plane knows."""
-        return []
-
-    @abstractmethod
-    def begin_destroy(self, session: Session) -> None:
-        """Called once before a teardown is applied."""
-
     def absent(self, facts: FleetFacts) -> dict[str, int]:
         """Return the addresses of the overlay's machines that may be dead, each with a TCP port of its
         engine."""
         return {}
 
-    @abstractmethod
     def plan_destroy_without(self, session: Session, facts: FleetFacts, dead: Dead) -> Plan:
         """Plan the teardown of the hosts that are not ``dead``."""
+        dead.refuse_unless_gone(facts)
+        return dead.teardown(facts, alone=True)

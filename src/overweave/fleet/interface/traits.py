@@ -22,14 +22,12 @@ class Words:
     - ``member``: the term for a host that runs a part of the control plane.
     - ``runs_it``: what such a host does, as a phrase that follows "none of these hosts".
     - ``label``: the text that precedes the control plane's summary.
-    - ``gossip``: whether the report has a line on the gossip between the engines.
     """
 
     noun: str = "control plane"
     member: str = "host of the control plane"
     runs_it: str = "runs the control plane"
     label: str = ""
-    gossip: bool = False
 
 
 @frozen

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from overweave.core.engine_versions import parse_docker_version
-from overweave.core.errors import UsageError, raise_refusals
+from overweave.core.errors import UsageError
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.session import Session
 from overweave.network.underlay.addresses import require_advertise_addresses
@@ -41,12 +41,10 @@ def make_rolling_upgrade(session: Session, facts: FleetFacts, command: str, vers
     """Return one upgrade plan for each host whose engine is not at ``version``, in the order of
     `make_rolling_restart`.
 
-    ``command`` installs that version. Raises `UsageError` if ``version`` is not valid, and `Refused` if such
-    an engine can't use the fleet's backend.
+    ``command`` installs that version. Raises `UsageError` if ``version`` is not valid.
     """
     if not parse_docker_version(version):
         raise UsageError(f"--to {version}: this is not a version of Docker", hint="for example --to 20.10.24")
-    raise_refusals(backend_of(session.fleet).refuse_version(version))
     steps = {}
     for name, host in facts.hosts.items():
         engine = host.engine
