@@ -77,11 +77,11 @@ def open_session(
       `UNREACHABLE_EXIT_CODE`.
     - ``among``: a fleet to use instead of the command line's.
     - ``imports``: the modules that the task needs next. They load while the hosts are being connected.
-    - ``dry_run``: refuse to apply any plan.
+    - ``dry_run``: refuse all that would change a host.
     - ``changes``: options that override the inventory's settings, as in `load_fleet`.
     """
     from overweave.fleet.session import connect
-    from overweave.network.engines.needs import guard_engine_needs
+    from overweave.network.engines.needs import EngineGuard, explain_failures_by_lacks
 
     progress = progress or Progress()
     wanted = load_task_fleet(c, inventory, progress, **changes) if among is None else among
@@ -118,7 +118,8 @@ def open_session(
             opened.take_turns(run)
         if task:
             opened.read_only(lambda: stack.enter_context(opened.locked(run, wait_lock, changes=exclusive)))
-        stack.enter_context(guard_engine_needs(opened))
+        stack.enter_context(explain_failures_by_lacks(opened))
+        stack.enter_context(opened.preceding_each_plan(EngineGuard(opened).admit))
         yield opened
 
 

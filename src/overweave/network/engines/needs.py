@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator
-from dataclasses import replace
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.engine_needs import CHECK, EngineLack
@@ -19,7 +19,6 @@ from overweave.core.errors import (
     raise_refusals,
 )
 from overweave.core.findings import Finding, Outage, error
-from overweave.core.parallel import ParallelResults
 from overweave.fleet.session import Session
 from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.docker.engine import Engine
@@ -66,38 +65,64 @@ def find_lacks(session: Session, hosts: Iterable[str]) -> dict[str, EngineLack]:
     return {name: lack for name, lack in answers.values.items() if lack}
 
 
-@contextlib.contextmanager
-def guard_engine_needs(session: Session) -> Iterator[None]:
-    """Refuse the block's first plan for a host whose engine could not carry it out. If the block fails on a
-    host whose engine lacks something, put that before the error.
+@dataclass
+class EngineGuard:
+    """Keeps plans away from the hosts whose engines could not carry them out.
 
-    Later plans pass, because they may be the way back.
+    A host is asked before its first plan, and before the first that starts containers there. Later plans
+    pass, because they may be the way back.
     """
-    admitted: set[tuple[str, bool]] = set()
 
-    def require_able_engines(plan: Plan) -> None:
-        if session.not_asked and (left_out := {step.host for step in plan.steps} & {*session.hanging}):
-            # Its engine has stopped answering since the plan was made.
-            ParallelResults({}, {host: session.not_asked.errors[host] for host in sorted(left_out)}).all()
-        demands = {(step.host, step.starts_containers) for step in plan.steps} - admitted
-        lacks = find_lacks(session, sorted(host for host, _ in demands)).items()
-        blocking = ((host, lack) for host, lack in lacks if (host, True) in demands or not lack.is_of_disk)
-        raise_refusals([report_lack(host, lack).refusal() for host, lack in blocking])
-        admitted.update(demands, ((host, False) for host, _ in demands))
+    session: Session
+    _passed: set[str] = field(default_factory=set)
+    _passed_for_starts: set[str] = field(default_factory=set)
 
+    def admit(self, plan: Plan) -> None:
+        """Raise `Refused` for each host of the plan whose engine lacks something. A bad disk only prevents
+        starts, so that services can leave it."""
+        hosts = {step.host for step in plan.steps}
+        self._require_answering(hosts)
+        starting = {step.host for step in plan.steps if step.starts_containers} - self._passed_for_starts
+        lacks = find_lacks(self.session, sorted((hosts - self._passed) | starting))
+        raise_refusals(
+            [
+                report_lack(host, lack).refusal()
+                for host, lack in lacks.items()
+                if host in starting or not lack.is_of_disk
+            ]
+        )
+        self._passed |= hosts
+        self._passed_for_starts |= starting
+
+    def _require_answering(self, hosts: set[str]) -> None:
+        """Raise the errors of the hosts whose engines have stopped answering since the plan was made."""
+        if not (left_out := self.session.not_asked):
+            return
+        if errors := [left_out.errors[host] for host in sorted(hosts.intersection(self.session.hanging))]:
+            raise errors[0] if len(errors) == 1 else FleetError(errors)
+
+
+@contextlib.contextmanager
+def explain_failures_by_lacks(session: Session) -> Iterator[None]:
+    """If the block fails on a host whose engine lacks something, put that before the error."""
     try:
-        with session.preceding_each_plan(require_able_engines):
-            yield
+        yield
     except Interrupted:
         raise
     except OverweaveError as e:
         failures = e.failures if isinstance(e, FleetError) else (e,)
-        # A refusal has its own reason.
-        hosts = (f.host for f in failures if not isinstance(f, ConnectionProblem | Refused | UsageError))
-        lacks = {h: lack for h, lack in find_lacks(session, hosts).items() if lack.problem not in str(e)}
-        if not lacks:
+        # These have their own reason.
+        hosts = [f.host for f in failures if not isinstance(f, ConnectionProblem | Refused | UsageError)]
+        lacks = find_lacks(session, hosts)
+        causes = [report_lack(host, lack) for host, lack in lacks.items() if lack.problem not in str(e)]
+        if not causes:
             raise
-        causes = (report_lack(host, lack) for host, lack in lacks.items())
-        first, *others = (OverweaveError(f"{c.seen}: {c.matters}", hint=c.fix, host=c.host) for c in causes)
-        first.also, first.exit_code = [*map(str, others), *f"because of that: {e}".splitlines()], e.exit_code
-        raise first from e
+        raise _put_causes_first(causes, e) from e
+
+
+def _put_causes_first(causes: Sequence[Finding], effect: OverweaveError) -> OverweaveError:
+    """Return an error that names the causes and then their effect, whose exit code it keeps."""
+    first, *others = (OverweaveError(f"{c.seen}: {c.matters}", hint=c.fix, host=c.host) for c in causes)
+    first.also = [*map(str, others), *f"because of that: {effect}".splitlines()]
+    first.exit_code = effect.exit_code
+    return first

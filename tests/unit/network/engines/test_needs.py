@@ -16,7 +16,7 @@ from overweave.checks.status import summarize
 from overweave.core.command import CommandResult
 from overweave.core.errors import EngineError, OverweaveError, Refused
 from overweave.core.not_asked import UnreachableHosts
-from overweave.network.engines.needs import EngineWaiting, guard_engine_needs
+from overweave.network.engines.needs import EngineGuard, EngineWaiting, explain_failures_by_lacks
 from overweave.projects.daily.control import StartContainers
 from overweave.projects.steps.services import StopServices
 from overweave.projects.survey.remote import RemoteProject
@@ -103,7 +103,7 @@ def test_host_whose_engine_waits_gets_the_cause_and_no_advice_to_remove_it():
 
 def test_only_plans_for_the_lacking_host_are_refused():
     session = open_session(host2=STOPPED)
-    with guard_engine_needs(session):
+    with session.preceding_each_plan(EngineGuard(session).admit):
         assert [host.asked for host in session.hosts.values()] == [0, 0]
         session.admit(plan_stop("host1"))
         with pytest.raises(Refused, match="host2: containerd does not run"):
@@ -113,13 +113,13 @@ def test_only_plans_for_the_lacking_host_are_refused():
 def test_plan_for_a_host_that_was_left_out_meanwhile_is_refused():
     session = replace(open_session(), not_asked=UnreachableHosts(("host1", "host2")))
     session.leave_out({"host2": EngineWaiting("host2", parse_engine_lack(STOPPED))})
-    with pytest.raises(EngineWaiting), guard_engine_needs(session):
+    with pytest.raises(EngineWaiting), session.preceding_each_plan(EngineGuard(session).admit):
         session.admit(plan_restart("host2"))
 
 
 def test_way_back_is_not_refused_once_a_change_has_begun():
     session = open_session()
-    with guard_engine_needs(session):
+    with session.preceding_each_plan(EngineGuard(session).admit):
         session.admit(plan_restart("host2"))
         session.hosts["host2"].printed = STOPPED
         session.admit(plan_stop("host2"))
@@ -128,7 +128,7 @@ def test_way_back_is_not_refused_once_a_change_has_begun():
 
 def test_services_may_leave_a_full_disk_but_not_restart_on_it():
     session = open_session(host2=NO_INODES)
-    with guard_engine_needs(session):
+    with session.preceding_each_plan(EngineGuard(session).admit):
         session.admit(plan_stop("host2"))
         with pytest.raises(Refused, match="can take no more files"):
             session.admit(plan_restart("host2"))
@@ -136,7 +136,7 @@ def test_services_may_leave_a_full_disk_but_not_restart_on_it():
 
 def test_failure_on_a_lacking_host_begins_with_the_cause():
     failure = EngineError("starting db: connection refused", host="host2")
-    with pytest.raises(OverweaveError) as raised, guard_engine_needs(open_session(host2=STOPPED)):
+    with pytest.raises(OverweaveError) as raised, explain_failures_by_lacks(open_session(host2=STOPPED)):
         raise failure
     cause, fix, effect, *_ = map(str.strip, str(raised.value).splitlines())
     assert (cause.startswith("host2: containerd does not run"), fix) == (True, f"-> {START_FIX}")
