@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from .commands.backends import backends
     from .commands.bench import bench_overlay
     from .commands.check import check
+    from .commands.deploy import change_network, deploy_overlay
     from .commands.destroy import destroy_overlay
     from .commands.doctor import doctor, repair
     from .commands.drain import drain
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from .commands.hosts import add_host, include_hosts, remove_host, replace_host
     from .commands.migrate import leave_store, migrate
     from .commands.networks import apply_networks, networks
-    from .commands.overlay import change_network, deploy_overlay, preflight, validate_overlay
+    from .commands.preflight import preflight
     from .commands.projects import data, down, ps
     from .commands.releases import releases, rollback
     from .commands.service_control import restart, start, stop
@@ -64,6 +65,7 @@ if TYPE_CHECKING:
     from .commands.trace import trace
     from .commands.tunnel import leave_tunnel, rotate_tunnel_keys
     from .commands.up import up
+    from .commands.validate import validate_overlay
     from .execution.changes import INSTRUCTION_HELP, INSTRUCTIONS
     from .execution.host_work import is_host_up, reboot_host, require_backup
     from .execution.maintenance import (
@@ -81,10 +83,10 @@ if TYPE_CHECKING:
 
 
 _HELPERS = {
+    "deploy": ("change_network",),
     "engines": ("restart_engines", "upgrade_engines"),
     "hosts": ("include_hosts",),
     "migrate": ("leave_store",),
-    "overlay": ("change_network",),
     "fail_over": ("catch_up", "restore_elsewhere"),
     "execution.changes": ("INSTRUCTION_HELP", "INSTRUCTIONS", "Instructions"),
     "execution.host_work": ("is_host_up", "reboot_host", "require_backup"),
@@ -188,7 +190,7 @@ def prove(
     """
     from overweave.checks import validate
 
-    from .commands.overlay import end_with
+    from .execution.conclusions import end_with
     from .execution.runner import start_run
     from .report import data, text
 

@@ -163,7 +163,7 @@ def test_soak_summary_counts_self_repaired_deployments_and_lists_failed_ones():
 
 
 def test_self_repair_message_that_soak_test_searches_for_exists_in_deploy_source():
-    assert HEALED in (ROOT / "src/overweave/cli/commands/overlay.py").read_text()
+    assert HEALED in (ROOT / "src/overweave/cli/commands/deploy.py").read_text()
 
 
 def test_host_count_and_tool_arguments_are_parsed_and_validated():

@@ -140,7 +140,7 @@ def test_every_module_imports_without_linux_only_apis():
     """As on macOS. Reports import constants from the programs that run on hosts."""
     imported = subprocess.check_output((sys.executable, "-c", NON_LINUX_IMPORT_SCRIPT), text=True).split()
     assert {
-        "overweave.cli.commands.overlay",
+        "overweave.cli.commands.deploy",
         "overweave.agent.probe.sender",
         "overweave.cli.commands.lab",
     } <= set(imported)

@@ -8,6 +8,7 @@ from invoke.exceptions import Exit
 from rich.console import Group
 
 from overweave.checks.proof.matrix import Matrix
+from overweave.cli.execution.conclusions import end_with
 from overweave.cli.execution.executor import FleetContext
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import EXIT_NOT_PROVEN, make_runbook_options
@@ -17,8 +18,6 @@ from overweave.cli.report.serialise import build_json_report
 from overweave.operations.engines import RestartEngines, Turns, UpgradeEngines
 from overweave.operations.model import Outcome
 from overweave.projects.daily.downtime import survey_answering_projects
-
-from .overlay import end_with
 
 
 def restart_engines(

@@ -10,6 +10,7 @@ from rich.text import Text
 
 from overweave.backends.swarm.managers import list_promoted_hosts
 from overweave.cli.execution import fleet, printed_commands
+from overweave.cli.execution.conclusions import end_with
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.inventory_file import find_inventory_file
 from overweave.cli.execution.operations import perform_operation
@@ -29,8 +30,6 @@ from overweave.inventory.yaml_text import find_host_lines
 from overweave.operations.hosts import AddHosts, RemoveDeadHost, RemoveHost, ReplaceHost
 from overweave.operations.model import Details, Outcome, Result
 from overweave.remote.facts.base.parsing import normalize_ip
-
-from .overlay import end_with
 
 NEW_HOST_OPTIONS = CHANGING_NETWORK.plus("install_docker", "open_firewall", "no_encrypt")
 ADD_HOST_OPTIONS = NEW_HOST_OPTIONS.plus("skip_unreachable", "replace_network")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from overweave.cli.execution.conclusions import end_with
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import CHANGING_NETWORK, Options, make_runbook_options
@@ -16,8 +17,6 @@ from overweave.core.model import CONSUL, SWARM
 from overweave.operations.migrate.operation import FinishMigration, Migrate
 from overweave.operations.migrate.run import Migration
 from overweave.operations.model import Proposal
-
-from .overlay import end_with
 
 MOVED_MESSAGES = {
     SWARM: "all hosts are in the swarm, and the store still exists: `overweave migrate --finish` removes it, "

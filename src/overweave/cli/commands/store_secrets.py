@@ -12,6 +12,7 @@ from rich.console import Group, RenderableType
 from overweave.backends.cluster_store.gather import gather_for_consul
 from overweave.backends.cluster_store.host_facts import StoreHost
 from overweave.cli.execution import fleet
+from overweave.cli.execution.conclusions import conclude_change
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
 from overweave.cli.execution.options import CHANGING, HOSTS, ROTATING, Options, make_runbook_options
@@ -25,7 +26,7 @@ from overweave.deploy.run import PlannedDeployment
 from overweave.operations.model import Details, Operation, Proposal
 from overweave.operations.secrets import RotateAgentKeys, RotateCertificates, RotateGossipKey
 
-from .overlay import conclude_change, deployment_plan_to_json, render_deployment
+from .deploy import deployment_plan_to_json, render_deployment
 
 UNLOCK_KEY_PREFIX = "SWMKEY-1-"
 

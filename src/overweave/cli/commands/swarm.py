@@ -8,6 +8,7 @@ from rich.console import RenderableType
 
 from overweave.backends.swarm import managers
 from overweave.backends.swarm.gather import gather_for_swarm
+from overweave.cli.execution.conclusions import conclude_change
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
 from overweave.cli.execution.options import CHANGING_NETWORK, HOSTS, ROTATING, Options, make_runbook_options
@@ -18,7 +19,6 @@ from overweave.operations.model import Proposal
 from overweave.operations.secrets import RotateJoinTokens, RotateUnlockKey
 from overweave.operations.swarm import RecoverSwarm, ReplaceAddress, UnlockSwarm
 
-from . import overlay
 from .recovery import report_recovery
 from .store_secrets import (
     perform_rotation,
@@ -121,7 +121,7 @@ def replace_address(c: FleetContext, host: str, options: Options = ADDRESS_OPTIO
     with start_run(c, options) as run:
         outcome = perform_operation(run, ReplaceAddress(host))
         if outcome and outcome.proof:
-            overlay.conclude_change(run, outcome.applied.plan, outcome.proof)
+            conclude_change(run, outcome.applied.plan, outcome.proof)
         elif outcome:
             run.show(render_proposal(run, outcome.proposal), data.plan(outcome.applied.plan))
 

@@ -7,6 +7,7 @@ from functools import partial
 from rich.console import Group, RenderableType
 
 from overweave.cli.execution import fleet
+from overweave.cli.execution.conclusions import conclude_change
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import CHANGING_NETWORK, ROTATING, Options
@@ -19,7 +20,6 @@ from overweave.operations.model import Proposal
 from overweave.operations.secrets import RotateTunnelKeys
 from overweave.operations.tunnel import LeaveTunnel
 
-from .overlay import conclude_change
 from .store_secrets import perform_rotation
 
 

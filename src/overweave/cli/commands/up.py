@@ -35,7 +35,7 @@ from overweave.inventory.compose.variables import UnsetVariable
 from overweave.projects.change.kinds import UpRequest, for_up
 from overweave.projects.change.model import Checkout, Instructions
 
-from .overlay import PLAN_OPTIONS
+from .deploy import PLAN_OPTIONS
 
 UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes", "skip_unreachable")
 UP_REQUEST = UpRequest()

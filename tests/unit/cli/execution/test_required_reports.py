@@ -14,8 +14,8 @@ from tests.unit.cli.report.checks import make_healthy_verdict
 from tests.unit.cli.report.fleets import REPORT_TIME, make_fleet_proof
 from tests.unit.cli.shell.test_mistakes import ROOT, run_cli
 
-from overweave.cli.commands.overlay import conclude
 from overweave.cli.execution import options, output_files
+from overweave.cli.execution.conclusions import conclude
 from overweave.cli.execution.executor import REPORT_OPTIONS
 from overweave.cli.execution.required_reports import ensure_reports_written
 from overweave.cli.report import not_asked

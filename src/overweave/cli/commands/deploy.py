@@ -1,48 +1,33 @@
-"""Tasks that deploy and prove an overlay. A task's docstring is its help.
+"""Tasks that deploy the networks, by the operation `Deploy`. A task's docstring is its help.
 
 Most imports are inside the functions: they load while the hosts connect, or only if there is work to do.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from invoke.exceptions import Exit
 from rich.console import Group, RenderableType
 
-from overweave.checks.proof.choice import DEFAULT_CHECK_TIMEOUT, select_checks
-from overweave.checks.proof.matrix import Matrix
 from overweave.cli.execution import fleet, output_files
+from overweave.cli.execution.conclusions import conclude_change
 from overweave.cli.execution.executor import FleetContext, cluster_task
-from overweave.cli.execution.options import (
-    CHECKING_NETWORK,
-    PROOF_REPORT_HELP,
-    Options,
-    exit_unless,
-    make_runbook_options,
-)
+from overweave.cli.execution.options import CHECKING_NETWORK, PROOF_REPORT_HELP, Options, make_runbook_options
 from overweave.cli.execution.progress import Progress
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.sections import Section
-from overweave.cli.execution.session import show_report
-from overweave.cli.report import not_asked, terminal
 from overweave.cli.report.networks.compose import projects_to_json, summarize_proofs
 from overweave.cli.report.serialise import build_json_report, to_json_value
 from overweave.core.compose import ComposeProject
-from overweave.core.errors import Refused, UsageError
-from overweave.core.findings import Severity
+from overweave.core.errors import UsageError
 from overweave.core.model import Batch
-from overweave.core.not_asked import UnreachableHosts, format_not_asked
-from overweave.fleet.session import Session
 
 if TYPE_CHECKING:
     from overweave.deploy.all_networks import FleetDeployment
     from overweave.deploy.run import PlannedDeployment
     from overweave.operations.model import Outcome, Proposal
-    from overweave.remote.steps import Plan
 
 
 PLAN_OPTIONS = CHECKING_NETWORK.plus(
@@ -61,7 +46,6 @@ PLAN_OPTIONS = CHECKING_NETWORK.plus(
 )
 DEPLOY_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes", *PROOF_REPORT_HELP, "skip_unreachable")
 DEPLOY_MODULES = ("overweave.cli.execution.operations", "overweave.operations.deploy")
-VALIDATE_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
 
 
 @cluster_task(
@@ -200,158 +184,6 @@ def _deployment_to_json(
         **projects_to_json(projects),
         **proofs,
     }
-
-
-def conclude_change(run: TaskRun, plan: Plan, matrix: Matrix, **extra_json: Any) -> None:
-    """Report an applied plan with the connectivity test that followed it. Raises `Exit` if the test
-    failed."""
-    from overweave.cli.report import data
-
-    values: dict[str, Any] = {"changed": bool(plan), "plan": data.plan(plan)["stages"]}
-    conclude(matrix, run.files, run.progress, **(values | run.sites_data | extra_json))
-
-
-def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], None]:
-    """Return a callback that prints a plan and asks about it, for the runbooks of 0.1.0 that apply their own.
-
-    ``yes`` skips the questions, and ``stderr`` prints the plan there instead of on stdout.
-    """
-    from overweave.cli.execution.operations import ask_question, render_brief_plan
-    from overweave.operations.questions import Consent
-
-    consent = Consent(partial(ask_question, session, yes=yes))
-
-    def confirm_plan(plan: Plan) -> None:
-        if plan:
-            terminal.console(stderr=stderr).print(render_brief_plan(session, plan))
-            consent.require(plan)
-
-    return confirm_plan
-
-
-def conclude(
-    matrix: Matrix,
-    files: output_files.Reports,
-    progress: Progress,
-    missing: UnreachableHosts | None = None,
-    **extra_json: Any,
-) -> None:
-    """Print a connectivity test's results, and write the report ``files``. Raises `Exit` if the test
-    failed.
-
-    ``missing`` are the unreachable hosts that the test skipped. ``extra_json`` is added to the JSON
-    report.
-    """
-    from overweave.cli.report import data
-
-    if matrix.alone and not missing and not matrix.failed:
-        files.show_no_proof(matrix.summary, data.proof_to_json(matrix) | extra_json)
-    else:
-        files.show(matrix, missing, **extra_json)
-    end_with(matrix, progress, format_not_asked(missing.names) if missing else "")
-
-
-def end_with(matrix: Matrix, progress: Progress, left_out: str = "") -> None:
-    """Print a connectivity test's one-line summary, and raise `Exit` if it failed. ``left_out`` is a phrase
-    that names the untested hosts."""
-    if left_out and matrix.green:
-        others = f"{len(matrix.hosts)} other hosts reach each other"
-        progress("", ", ".join(filter(None, (f"incomplete: {left_out}; the {others}", matrix.without))))
-    else:
-        progress("", "; ".join(filter(None, (matrix.summary, left_out))))
-    exit_unless(not matrix.failed)
-
-
-@cluster_task(
-    section=Section.NETWORKS,
-    read_only=True,
-    iterable=["compose"],
-    help={
-        "compose": "read this Compose file, and check the hosts' Compose; repeat the option for more projects"
-    },
-)
-def preflight(c: FleetContext, options: Options = PLAN_OPTIONS, compose: list[str] | None = None) -> None:
-    """
-    Find what would break a deployment.
-
-    Sends real VXLAN frames and tries every port that is needed, between all hosts in both directions. Checks
-    identity, engine, kernel, firewall, addresses, store and clock of each host. Changes nothing. Exit code 4
-    if a deployment would be refused.
-
-    Example: overweave preflight -H host1,host2
-    """
-    with start_run(c, options, skip_unreachable=True) as run:
-        from overweave.checks.doctor.silent import report_silent_hosts
-        from overweave.checks.preflight.underlay_choices import collect_underlay_choices
-        from overweave.cli.report import data, findings_text
-        from overweave.deploy.run import run_preflight
-        from overweave.fleet.layers import fold_effects
-
-        projects = run.read_projects(compose)
-        result, facts = run.gather(run_preflight, replace_network=options.replace_network)
-        if projects:
-            from overweave.projects.hosts.compose_program import check_builders, check_compose, gather_compose
-
-            programs, installs = run.gather(gather_compose), options.install_docker
-            found = check_compose(programs, Severity.WARNING, installs=installs)
-            if any(project.has_builds for project in projects):
-                found += check_builders(
-                    programs, dict.fromkeys(programs), Severity.WARNING, installs=installs
-                )
-            result = replace(result, findings=(*result.findings, *found))
-        missing = run.session.not_asked or UnreachableHosts()
-        unanswered = report_silent_hosts(missing, run.session.fleet.control_plane)
-        whole = replace(result, findings=tuple(fold_effects((*unanswered, *result.findings))))
-        values = (
-            data.preflight_to_json(whole)
-            | {"chosen": to_json_value(collect_underlay_choices(facts))}
-            | not_asked.not_asked_to_json(missing)
-        )
-        show_report(findings_text.render_preflight(whole), values, options.json)
-        if not result.passed:
-            raise Exit(code=Refused.exit_code)
-
-
-@cluster_task(section=Section.NETWORKS, read_only=True)
-def validate_overlay(
-    c: FleetContext,
-    options: Options = VALIDATE_OPTIONS,
-    check: str = "",
-    exclude: str = "",
-    timeout: float = DEFAULT_CHECK_TIMEOUT,
-    repeat: int = 1,
-    new_containers: bool = False,
-) -> None:
-    """
-    Test the overlay network between all hosts.
-
-    Tests each pair in both directions: between containers (name, ping, UDP, TCP, 1 MiB over TCP, a full-size
-    packet that must not be fragmented, the FDB entries), and between their hosts. Names the cause and the
-    remedy of each failure. Changes nothing. Exit code 1 if a test fails.
-
-    It tests between Overweave's own containers. `overweave check` also measures from yours: their peers,
-    names, egress and published ports.
-
-    Example: overweave validate-overlay -H host1,host2 --check 'dns|icmp'
-    """
-    # Imported late: a deployment with nothing to do would wait for them.
-    from overweave.checks.validate import validate
-    from overweave.deploy.declared import probe_proofs
-
-    def prove_network(session: Session) -> Matrix:
-        """Run the selected connectivity checks on the network, which may be an overlay or a declared macvlan
-        network."""
-        if listed := probe_proofs.find_declared_non_overlay(session.fleet):
-            return probe_proofs.validate_macvlan_network(session, listed, chosen)
-        return validate(session, chosen)
-
-    chosen = select_checks(check, exclude, timeout=timeout, repeat=repeat, fresh=new_containers)
-    with start_run(c, options, skip_unreachable=True) as task:
-        conclude(task.gather(prove_network), task.files, task.progress, task.session.not_asked)
-        if not task.session.not_asked:
-            task.progress(
-                "", "next: `overweave check` also tests your own containers, egress and published ports"
-            )
 
 
 @cluster_task(section=Section.NETWORKS, read_only=True, iterable=["compose"])
