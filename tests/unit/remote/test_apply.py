@@ -12,6 +12,7 @@ from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, FakeStore, wri
 from tests.contract.gossip import GossipStream, Memberlist
 
 from overweave.agent.gossip.memberlist import PORT, GossipMember
+from overweave.agent.gossip.serf import SerfEndpoint
 from overweave.backends.cluster_store.steps.consul_servers import FORGET_SECONDS, ForgetAgent
 from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft, DisconnectEndpoint
 from overweave.backends.cluster_store.steps.store_keys import KeyWrite, PutKeys
@@ -32,7 +33,7 @@ from overweave.remote.apply.run import apply
 from overweave.remote.facts.store.address_mask import encode_mask, mark_assigned, parse_mask
 from overweave.remote.facts.system.before import PATH as RECORD_PATH
 from overweave.remote.facts.system.before import Before
-from overweave.remote.gossip.exchange import DepartedEndpoint, fetch_gossip_view
+from overweave.remote.gossip.exchange import fetch_gossip_view
 from overweave.remote.steps import (
     AwaitLeader,
     CreateNetwork,
@@ -939,9 +940,7 @@ def test_leave_network_disconnects_container_idempotently(hosts):
 
 
 def test_telling_docker_that_an_endpoint_is_gone_fails_when_gossip_port_is_unreachable(hosts):
-    gone = (
-        DepartedEndpoint("10.0.0.3", "a" * 64, "b" * 64, "10.9.0.2", "255.255.255.0", "02:42:0a:09:00:02"),
-    )
+    gone = (SerfEndpoint("10.0.0.3", "a" * 64, "b" * 64, "10.9.0.2", "255.255.255.0", "02:42:0a:09:00:02"),)
     assert capture_error(lambda: hosts.do(AnnounceLeft("a", "why", "10.0.0.1", gone))).startswith(
         "a: no connection to 10.0.0.1 port 7946 from the host"
     )

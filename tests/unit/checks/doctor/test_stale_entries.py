@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from overweave.agent.gossip.serf import SerfEndpoint
 from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft
 from overweave.checks.doctor.plan import plan_repair
-from overweave.remote.gossip.exchange import DepartedEndpoint
 from overweave.remote.steps import RepairFdb
 
 from .overlay import NETWORK, Overlay, address, mac, make_fdb_entry, make_neighbour, vtep
@@ -35,7 +35,7 @@ def test_repair_tells_docker_that_stale_endpoint_is_gone_before_rewriting_fdb(en
     wrong, cause = overlay.told()
     assert (wrong[0], cause) == ("rows.vtep", make_stale_peer_finding(2, f"host{former}"))
     tell, write = plan_repair(overlay.live(), overlay.faults()).steps
-    gone = DepartedEndpoint(vtep(former), NETWORK, endpoint, address(2), "255.255.0.0", mac(2))
+    gone = SerfEndpoint(vtep(former), NETWORK, endpoint, address(2), "255.255.0.0", mac(2))
     assert (tell, type(write)) == (AnnounceLeft("host1", cause[2], vtep(1), (gone,)), RepairFdb)
 
 

@@ -6,16 +6,13 @@ import msgpack
 import pytest
 from tests.unit.agent.gossip.test_memberlist import CAPTURED, build_push_pull, pack, wrap_compressed
 
+from overweave.agent.gossip.serf import SerfEndpoint
 from overweave.core.errors import GossipError
-from overweave.remote.gossip.exchange import (
-    ON_DEMAND_ENDPOINT_ID,
-    DepartedEndpoint,
-    announce_departed_endpoints,
-)
+from overweave.remote.gossip.exchange import ON_DEMAND_ENDPOINT_ID, announce_departed_endpoints
 
 from .test_exchange import ScriptedStream
 
-DEPARTED_ENDPOINT = DepartedEndpoint(
+DEPARTED_ENDPOINT = SerfEndpoint(
     "10.0.0.14", "a" * 64, "e" * 64, "10.211.0.9", "255.255.0.0", "02:42:0a:d3:00:09"
 )
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from overweave.agent.gossip.serf import SerfEndpoint
 from overweave.backends.cluster_store.facts.credentials import Credentials
 from overweave.backends.cluster_store.steps.consul_servers import (
     AwaitAgent,
@@ -42,7 +43,6 @@ from overweave.remote import steps
 from overweave.remote.facts.installed.tunnel import CONFIG
 from overweave.remote.facts.installed.tunnel_files import InterfaceConfig
 from overweave.remote.facts.system.before import Before
-from overweave.remote.gossip.exchange import DepartedEndpoint
 from overweave.remote.steps import (
     AwaitLeader,
     ClosePorts,
@@ -100,7 +100,7 @@ NETWORK = {
     "Options": {"b": "2", "a": "1"},
 }
 TUNNEL = {CONFIG: InterfaceConfig(51820, IPv4Interface("10.9.0.1/24"), 1420).text()}
-DEPARTED_ENDPOINT = DepartedEndpoint(
+DEPARTED_ENDPOINT = SerfEndpoint(
     "10.0.0.9", "n" * 64, "e" * 64, "10.1.0.2", "255.255.255.0", "02:42:0a:01:00:02"
 )
 STEPS = [
