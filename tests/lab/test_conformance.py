@@ -23,7 +23,7 @@ from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 OLD_ENGINES = {"consul": "20.10-consul", "etcd": "20.10-etcd"}
-BACKENDS = sorted(registry.list_built_in_backends().keys() - {AUTO, ETCD})
+BACKENDS = sorted(registry.BUILT_IN_BACKENDS.keys() - {AUTO, ETCD})
 TWO_HOSTS_GREEN = "2 of 2 directed pairs green"
 METRICS_URL = "http://127.0.0.1:9789/metrics"
 # Not wget, which crashes in the busybox of Debian 11.

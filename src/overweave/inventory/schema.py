@@ -57,7 +57,7 @@ def parse_backend(value: object) -> object:
 _Backend = Annotated[
     str,
     BeforeValidator(parse_backend),
-    WithJsonSchema({"enum": [*registry.list_built_in_backends()], "type": "string"}),
+    WithJsonSchema({"enum": [*registry.BUILT_IN_BACKENDS], "type": "string"}),
 ]
 
 

@@ -1,4 +1,4 @@
-"""Backends are found by their folders, and by the entry points of other packages."""
+"""Backends are found by their names, also by the entry points of other packages."""
 
 from __future__ import annotations
 

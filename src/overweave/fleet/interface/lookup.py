@@ -82,7 +82,7 @@ def no_store(fleet: Fleet) -> Refused:
 @cache
 def load_data_paths() -> tuple[DataPath, ...]:
     """Return all built-in data paths. A host may have several, whichever backend the fleet uses."""
-    return tuple(map(resolve_name, registry.list_data_paths()))
+    return tuple(map(resolve_name, registry.DATA_PATHS))
 
 
 def find_data_path(network: NetworkFact) -> DataPath:

@@ -247,8 +247,7 @@ class HostFacts(FactsWithParts):
 @cache
 def _load_backend_questions() -> tuple[Question[Any], ...]:
     """Return the questions of all built-in backends. Their answers decide which one a fleet uses."""
-    paths = registry.list_backend_objects("host_facts", "QUESTIONS")
-    return tuple(question for path in paths for question in resolve_name(path))
+    return tuple(question for path in registry.HOST_QUESTIONS for question in resolve_name(path))
 
 
 def _run_host_queries(reader: Reader, kept: Collection[str]) -> Answers:
