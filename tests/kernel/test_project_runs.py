@@ -1,7 +1,6 @@
 """`run` from the user's files: before the first `up`, and beside a release that stays as it is."""
 
 import json
-from dataclasses import replace
 
 import pytest
 from tests.kernel.project_fleet import tool
@@ -10,9 +9,7 @@ from tests.kernel.test_project_data import Shop
 
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import OverweaveError
-from overweave.projects.change.model import Networks
 from overweave.projects.change.one_offs import RunRequest, for_run
-from overweave.projects.change.run import Operator, run_change
 from overweave.projects.daily.console import run_one_off
 from overweave.projects.daily.one_offs import OneOff, prepare_one_off
 from overweave.projects.planning.intent import OneOffWish
@@ -59,7 +56,7 @@ def run(shop, service, writes=(), on="", **options):
     for change in for_run(
         session.wanted, ComposeSource(shop.folder), survey(shop), wish, RunRequest(**options)
     ):
-        outcome = run_change(session, replace(change, networks=Networks.LEAVE), Operator("ops"))
+        outcome = tool.run_change(session, change)
     (plan,) = outcome.planned.projects
     host = getattr(shop, plan.host)
 

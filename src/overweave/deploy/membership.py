@@ -37,9 +37,11 @@ from overweave.remote.steps import Plan, Stage
 
 from . import changes
 from .declared.plan import has_declared_networks, plan_departing_host_cleanup
+from .model import DeploymentRequest
 from .open_firewalls import gather_firewall_rules
+from .preflight import run_preflight
 from .project_losses import has_services, list_abandoned_hosts, require_empty_host
-from .run import PlannedDeployment, build_deployment_plan, run_preflight
+from .run import plan_main_network
 
 MAX_REMOVAL_ROUNDS = 4
 """How many plans may follow each other until no host knows the removed one: a late packet can bring FDB
@@ -49,24 +51,14 @@ BeforeApply = Callable[[Plan], object]
 """Called with the plan before anything changes. It may raise to stop there."""
 
 
-def plan_add_hosts(
-    session: Session, names: Collection[str], after: Plan | None = None, *, replace_network: bool = False
-) -> PlannedDeployment:
-    """Plan deploying the network to the named hosts.
-
-    ``after`` is a dead host's removal plan that will run first; the deployment starts from the state that
-    it leaves.
-    """
-    checked, facts = run_preflight(session, replace_network=replace_network)
-    if after:
-        facts = backend_of(facts.fleet).removal.facts_after(facts, after)
-        # The dead host seems to be left out of a change of all members. The next plan judges that anew.
-        findings = tuple(found for found in checked.findings if not found.fix.startswith(NAME_ALL_HOSTS))
-        checked = replace(checked, findings=findings)
-    plan = build_deployment_plan(
-        session, facts, checked=checked, about=names, replace_network=replace_network
-    )
-    return PlannedDeployment(checked, facts, plan)
+def plan_successor(session: Session, name: str, removal: Plan) -> Plan:
+    """Plan the main network for a new machine, from the state that the dead one's ``removal`` will leave."""
+    checked, facts = run_preflight(session)
+    facts = backend_of(facts.fleet).removal.facts_after(facts, removal)
+    # The dead host seems to be left out of a change of all members. The next plan judges that anew.
+    findings = tuple(found for found in checked.findings if not found.fix.startswith(NAME_ALL_HOSTS))
+    checked = replace(checked, findings=findings)
+    return plan_main_network(session, DeploymentRequest(about=(name,)), facts, checked).plan
 
 
 def list_shut_out_hosts(facts: FleetFacts, names: Collection[str]) -> set[str]:

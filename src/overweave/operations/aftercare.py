@@ -47,11 +47,11 @@ class SiteVisits:
         if networks or self._aftercare.started or (has_projects and any(step.restarts for step in steps)):
             from overweave.projects.check.visits_around import VisitsAround
 
-            self._visits = self._visits or VisitsAround(self._session)
-            self._visits.visit_before(networks)
+            self._visits = self._visits or VisitsAround(self._aftercare.timeout)
+            self._visits.visit_before(self._session, self._session.fleet.names, networks)
 
     def judge_sites(self, remaining: Session) -> Sequence[Finding]:
         """Return the findings of the sites that have answered before, on the hosts that remain."""
         if not (self._visits and remaining.fleet.names):
             return ()
-        return self._visits.narrow(remaining).judge_sites(self._aftercare.started, self._aftercare.timeout)
+        return self._visits.judge_sites(remaining, self._aftercare.started)

@@ -12,15 +12,18 @@ from overweave.core.errors import FleetError, Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet, Host
 from overweave.deploy import membership
-from overweave.deploy.all_networks import add_further_networks, deploy_all_networks, preview_further_networks
 from overweave.deploy.changes import apply_plan, step_context
+from overweave.deploy.further_networks import preview_further_networks
+from overweave.deploy.model import DeploymentRequest, PlannedDeployment
+from overweave.deploy.preflight import run_preflight
 from overweave.deploy.project_losses import describe_departure
-from overweave.deploy.run import PlannedDeployment
+from overweave.deploy.run import deploy_all_networks, plan_all_networks
 from overweave.fleet.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
 from overweave.traffic.bench.untune import plan_untuning
 
+from .deploy import deploy_next
 from .model import Aftercare, Applied, Confirm, Operation, Proposal
 
 DEAD_HOST_STATEMENT = "Continue only if the old machine {} does not come back."
@@ -38,16 +41,21 @@ class AddHosts(Operation[PlannedDeployment | None, None]):
     names: tuple[str, ...]
     replace_network: bool = False
 
+    @property
+    def _request(self) -> DeploymentRequest:
+        replaces = self.replace_network
+        return DeploymentRequest(replaces_main=replaces, replaces_further=replaces, about=self.names)
+
     def propose(self, session: Session) -> Proposal[PlannedDeployment | None]:
         try:
-            main = membership.plan_add_hosts(session, self.names, replace_network=self.replace_network)
-            plan, planned = add_further_networks(session, main, replace_network=self.replace_network)
+            checked, facts = run_preflight(session, replace_network=self.replace_network)
+            planned = plan_all_networks(session, self._request, checked, facts)
         except (Refused, FleetError):
             shut_out = membership.list_shut_out_hosts(session.found, self.names)
             if not (readmission := membership.plan_next_readmission(session, shut_out)):
                 raise
             return Proposal(readmission, None)
-        return Proposal(plan, planned)
+        return Proposal(planned.plan, planned)
 
     def apply(
         self, session: Session, proposal: Proposal[PlannedDeployment | None], confirm: Confirm
@@ -56,13 +64,9 @@ class AddHosts(Operation[PlannedDeployment | None, None]):
         if proposal.details is None:
             shut_out = membership.list_shut_out_hosts(session.found, self.names)
             readmitted = membership.readmit_hosts(session, shut_out, proposal.plan, confirm)
-        deployed = deploy_all_networks(
-            session,
-            before=confirm,
-            replace_network=self.replace_network,
-            about=self.names,
-            planned=proposal.details,
-        ).whole
+            deployed = deploy_next(session, self._request, confirm)
+        else:
+            deployed = deploy_all_networks(session, proposal.details, confirm)
         plan = Plan(readmitted.stages + deployed.plan.stages)
         if plan:
             # An engine writes no FDB entry for a new container if it still remembers an earlier one with the
@@ -182,10 +186,10 @@ class ReplaceHost(Operation[PlannedReplacement, str]):
         )
         # In a second session, so that the next proposal finds the roles as they are.
         after = session.with_fleet(mark_successor(session.fleet, self.name, removal))
-        addition = membership.plan_add_hosts(after, (self.name,), after=removal)
-        further = preview_further_networks(after, warns=False)
+        addition = membership.plan_successor(after, self.name, removal)
+        further = preview_further_networks(after, DeploymentRequest())
         return Proposal(
-            Plan(removal.stages + addition.plan.stages + further.stages),
+            Plan(removal.stages + addition.stages + further.stages),
             PlannedReplacement(removal, address, after.fleet),
             statement=DEAD_HOST_STATEMENT.format(self.name),
             warnings=[*describe_departure(session.found, self.name, is_dead=True)],

@@ -16,8 +16,9 @@ from overweave.core.findings import findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import Batch, Fleet
 from overweave.deploy import changes
+from overweave.deploy.model import DeploymentRequest
 from overweave.deploy.open_firewalls import gather_firewall_rules
-from overweave.deploy.run import deploy
+from overweave.deploy.run import deploy_main_network
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.session import Session
 from overweave.network.firewall.plans import plan_firewall_closing, plan_firewall_opening
@@ -176,7 +177,7 @@ def _readdress_host(
     """Give a host the address that a deployment would choose now, and return the plan with its proof. A
     swarm's node has to join again for that."""
     if not session.fleet.in_swarm:
-        done = deploy(session, before=before_apply)
+        done = deploy_main_network(session, DeploymentRequest(), before_apply)
         return done.plan, done.matrix or changes.proven(session, done.facts)
     plan = plan_address_change(session, gather_facts(session), name)
     before_apply(plan)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Sequence
-from typing import Generic, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeVar
 
 from overweave.checks.proof.matrix import Matrix
 from overweave.core.errors import OverweaveError
@@ -84,9 +84,14 @@ class Outcome(Generic[Details, Result]):
 
 
 class Confirm(Protocol):
+    """Has the user confirm what an operation plans on its way."""
+
     def __call__(self, plan: Plan, statement: str = "") -> bool:
         """Show the steps of a further plan that the user has not seen, and ask about what is not confirmed
         yet. Return whether a person had to answer. Raises `UsageError` if the user declines."""
+
+    def confirm_proposal(self, proposal: Proposal[Any]) -> bool:
+        """Do the same for a proposal that the operation has made anew."""
 
 
 class Operation(ABC, Generic[Details, Result]):

@@ -151,9 +151,6 @@ class SeenSteps:
     def __init__(self) -> None:
         self._seen: set[tuple[str, str]] = set()
 
-    def __bool__(self) -> bool:
-        return bool(self._seen)
-
     def take_new(self, plan: Plan) -> Plan:
         """Return the part of a plan that has not come by yet, and remember it."""
         new = plan.select(lambda step: (step.host, str(step)) not in self._seen)

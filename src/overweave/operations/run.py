@@ -16,8 +16,9 @@ from .questions import Consent, Question, SeenSteps
 class Dialogue(Protocol[Details]):
     """The user's side of a run."""
 
-    def show_proposal(self, proposal: Proposal[Details]) -> None:
-        """Show what is about to run, or what a dry run has found."""
+    def show_proposal(self, proposal: Proposal[Details], new: Plan) -> None:
+        """Show what is about to run, or what a dry run has found. A run may propose more than once, so
+        ``new`` has the steps that no earlier call had."""
 
     def show_further_steps(self, plan: Plan) -> None:
         """Show steps that could only be planned on the way."""
@@ -27,13 +28,26 @@ class Dialogue(Protocol[Details]):
         the answer is yes."""
 
 
+class Unattended(Generic[Details]):
+    """The `Dialogue` of what needs no consent of its own, such as the way back from a failure."""
+
+    def show_proposal(self, proposal: Proposal[Details], new: Plan) -> None:
+        """Show nothing."""
+
+    def show_further_steps(self, plan: Plan) -> None:
+        """Show nothing."""
+
+    def ask(self, question: Question) -> bool:
+        return False
+
+
 def run_operation(
     session: Session, operation: Operation[Details, Result], dialogue: Dialogue[Details]
 ) -> Outcome[Details, Result] | None:
     """Carry out an operation. A dry run only shows the proposal, and returns None."""
     proposal = operation.propose(session)
     if session.is_dry_run:
-        dialogue.show_proposal(proposal)
+        dialogue.show_proposal(proposal, proposal.plan)
         _raise_refusal(proposal)
         return None
     approval = _Approval(dialogue)
@@ -43,7 +57,7 @@ def run_operation(
     visits = SiteVisits(session, proposal.aftercare)
     with session.preceding_each_plan(approval.admit), session.preceding_each_plan(visits.visit_before):
         visits.visit_before(proposal.plan)
-        applied = operation.apply(session, proposal, approval.confirm)
+        applied = operation.apply(session, proposal, approval)
     remaining = session
     if applied.remaining is not None:
         remaining = session.with_fleet(session.fleet.only(applied.remaining))
@@ -60,7 +74,7 @@ def _raise_refusal(proposal: Proposal[Details]) -> None:
 
 
 class _Approval(Generic[Details]):
-    """Shows each step once, and asks once about one thing."""
+    """The `Confirm` of a run. It shows each step once, and asks once about one thing."""
 
     def __init__(self, dialogue: Dialogue[Details]) -> None:
         self._dialogue = dialogue
@@ -68,20 +82,18 @@ class _Approval(Generic[Details]):
         self._consent = Consent(dialogue.ask)
 
     def confirm_proposal(self, proposal: Proposal[Details]) -> bool:
-        """Show a proposal if it has new steps, and ask about it. Return whether a person had to answer."""
         _raise_refusal(proposal)
+        new = self._shown.take_new(proposal.plan)
+        self._dialogue.show_proposal(proposal, new)
         if not proposal.plan:
             return False
-        if new := self._shown.take_new(proposal.plan):
-            self._dialogue.show_proposal(proposal)
         if any(step.destructive for step in new.steps):
             self._consent.withdraw(proposal.statement)
         if proposal.is_requested:
             self._consent.take_for_granted(proposal.plan)
         return self._consent.require(proposal.plan, proposal.statement)
 
-    def confirm(self, plan: Plan, statement: str = "") -> bool:
-        """Show and confirm a further plan, as `Confirm` says."""
+    def __call__(self, plan: Plan, statement: str = "") -> bool:
         if new := self._shown.take_new(plan):
             self._dialogue.show_further_steps(new)
         return bool(plan) and self._consent.require(plan, statement)
@@ -89,4 +101,4 @@ class _Approval(Generic[Details]):
     def admit(self, plan: Plan) -> None:
         """Ask before any plan that would disturb more than the user has confirmed."""
         if self._consent.find_open_question(plan):
-            self.confirm(plan)
+            self(plan)

@@ -21,9 +21,9 @@ from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.deploy import changes
-from overweave.deploy.all_networks import deploy_all_networks
+from overweave.deploy.model import DeploymentRequest, PlannedDeployment
 from overweave.deploy.rotate_keys import plan_new_keys
-from overweave.deploy.run import PlannedDeployment
+from overweave.deploy.run import deploy_all_networks
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.session import Session
 from overweave.network.tunnel.phases import plan_tunnel_key_rotation
@@ -113,7 +113,7 @@ class RotateCertificates(Operation[PlannedDeployment | None, None]):
             refuse_without_network(session, facts)
         if new_ca := backend_of(facts.fleet).plan_new_ca(session, facts):
             return Proposal(Plan(tunnel_keys.stages + new_ca.stages), None, aftercare=NO_AFTERCARE)
-        deployment = Deploy(batch=self.batch).propose(session)
+        deployment = Deploy(DeploymentRequest(batch=self.batch)).propose(session)
         plan = Plan(deployment.plan.stages + tunnel_keys.stages)
         return Proposal(plan, deployment.details, refusal=deployment.refusal)
 
@@ -123,9 +123,7 @@ class RotateCertificates(Operation[PlannedDeployment | None, None]):
         if proposal.details is None:
             changes.apply_plan(session, proposal.plan)
             return Applied(proposal.plan, None)
-        deployed = deploy_all_networks(
-            session, before=confirm, batch=self.batch, planned=proposal.details
-        ).whole
+        deployed = deploy_all_networks(session, proposal.details, confirm)
         applied = Applied(deployed.plan, None, deployed.matrix)
         if deployed.matrix and deployed.matrix.failed:
             return applied

@@ -10,12 +10,12 @@ from overweave.core.command import Secret
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
 from overweave.deploy import changes
-from overweave.deploy.all_networks import deploy_all_networks
-from overweave.deploy.run import PlannedDeployment
+from overweave.deploy.model import DeploymentRequest, PlannedDeployment
+from overweave.deploy.run import deploy_all_networks
 from overweave.fleet.session import Session
 from overweave.remote.steps import Plan, abbreviate_names
 
-from .deploy import Deploy
+from .deploy import Deploy, deploy_next
 from .model import NO_AFTERCARE, Applied, Confirm, OnePlan, Operation, Proposal
 
 SwarmRecovery = lost_quorum.Planned | PlannedDeployment
@@ -44,14 +44,16 @@ class RecoverSwarm(Operation[SwarmRecovery, None]):
         lost_quorum.forget(session, proposal.details.gone)
         rejoined = lost_quorum.rejoin_gossip(session, self.survivor)
         session.continue_with(lost_quorum.wanted(session.wanted))
-        deployed = deploy_all_networks(session, before=confirm).whole
+        deployed = deploy_next(session, DeploymentRequest(), confirm)
         return Applied(Plan(proposal.plan.stages + rejoined.stages + deployed.plan.stages), None)
 
     def _resume(self, session: Session, planned: PlannedDeployment, confirm: Confirm) -> Applied[None]:
         """Finish an interrupted recovery, which may have skipped the restart of the survivor's engine."""
         earlier = len(session.admitted)
-        rejoined = lost_quorum.rejoin_gossip(session, self.survivor)
-        deploy_all_networks(session, before=confirm, planned=None if rejoined else planned)
+        if lost_quorum.rejoin_gossip(session, self.survivor):
+            deploy_next(session, planned.request, confirm)
+        else:
+            deploy_all_networks(session, planned, confirm)
         proof = lost_quorum.proven(session, self.survivor, again=True)
         stages = tuple(stage for plan in session.admitted[earlier:] for stage in plan.stages)
         return Applied(Plan(stages), None, proof)

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import itertools
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.kernel.project_fleet.commands import open_session, parse_command
 
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import Interrupted
+from overweave.core.findings import Finding
 from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
+from overweave.operations.change import read_change
+from overweave.operations.run import Unattended, run_operation
 from overweave.projects.change import kinds
 from overweave.projects.change.model import Instructions, Networks
-from overweave.projects.change.run import Operator, run_change
+from overweave.projects.change.plan import ChangePlan
 from overweave.projects.check.placements import check_placements
 from overweave.projects.daily.control import plan_start
 from overweave.projects.daily.down import plan_down
@@ -23,6 +28,7 @@ from overweave.projects.hosts.drain import survey_sharing
 from overweave.projects.hosts.staying import Staying, should_keep_ports
 from overweave.projects.planning.intent import Restore
 from overweave.projects.survey.facts import survey_drains, survey_fleet, survey_started_projects
+from overweave.remote.steps import Plan
 from overweave.remote.steps.context import StepContext
 
 CATCH_UP = "catch-up"
@@ -33,7 +39,7 @@ def _pick(group, values):
     return group(**{name: values[name] for name in group._fields if values.get(name) is not None})
 
 
-def _make_change(session, source, words):
+def make_change(session, source, words):
     task, values = (CATCH_UP, {}) if words == [CATCH_UP] else parse_command(words)
     instructions, project = _pick(Instructions, values), values.get("project")
     if project and project != source.file.name:
@@ -62,10 +68,37 @@ def _make_change(session, source, words):
     return kinds.for_catching_up(survey, instructions)
 
 
-def run_command(session, source, words, on_plan=lambda plan: None, *, who="ops", dry_run=False):
-    """Run the change of a command line, and return its outcome. It creates no networks."""
-    change = replace(_make_change(session, source, words), networks=Networks.LEAVE)
-    return run_change(session, change, Operator(who, lambda planned, plan: on_plan(plan)), dry_run=dry_run)
+class Ran(NamedTuple):
+    """What a change has done, or would do."""
+
+    planned: ChangePlan
+    plan: Plan
+    held_files: Sequence[Finding] = ()
+    is_healthy: bool = True
+
+
+class _Onlooker(Unattended):
+    def __init__(self, on_plan):
+        self._on_plan = on_plan
+
+    def show_proposal(self, proposal, new):
+        self._on_plan(proposal.plan)
+
+
+def run_change(session, change, on_plan=lambda plan: None, *, who="ops", dry_run=False):
+    """Run a change without its networks. ``on_plan`` gets each plan that the user would be shown."""
+    session = replace(session, is_dry_run=True) if dry_run else session
+    with read_change(session, replace(change, networks=Networks.LEAVE), who) as operation:
+        if dry_run:
+            proposal = operation.propose(session)
+            return Ran(proposal.details.whole, proposal.plan)
+        applied = run_operation(session, operation, _Onlooker(on_plan)).applied
+    return Ran(applied.result.planned, applied.plan, applied.result.held_files, applied.result.is_healthy)
+
+
+def run_command(session, source, words, on_plan=lambda plan: None, **more):
+    """Run the change of a command line."""
+    return run_change(session, make_change(session, source, words), on_plan, **more)
 
 
 def plan_words(hosts, folder, command, *, who="ops", separate=(), place=(), away=()):

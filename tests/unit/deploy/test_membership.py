@@ -95,8 +95,8 @@ class User:
         self.shown = []
         self.asked = []
 
-    def show_proposal(self, proposal):
-        self.shown.append(proposal.plan)
+    def show_proposal(self, proposal, new):
+        self.shown += [proposal.plan] if new else []
 
     def show_further_steps(self, plan):
         self.shown.append(plan)

@@ -40,7 +40,7 @@ class User:
     proposals: list = field(default_factory=list)
     questions: list = field(default_factory=list)
 
-    def show_proposal(self, proposal):
+    def show_proposal(self, proposal, new):
         self.proposals.append(proposal)
 
     def show_further_steps(self, plan):

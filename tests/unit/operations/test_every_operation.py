@@ -40,6 +40,7 @@ from overweave.operations import (
     tuning,
     tunnel,
 )
+from overweave.operations.change import ChangeProjects, RecordFirstRelease
 from overweave.operations.holding import HoldServices
 from overweave.operations.migrate.operation import FinishMigration, Migrate
 from overweave.operations.model import Operation
@@ -157,5 +158,6 @@ def test_each_operation_has_a_case():
     tested = {type(case.operation) for case in CASES.values()} | {
         case.kind for case in PROJECT_CASES.values()
     }
-    # It needs a session that skips a host, so test_holding.py has its case.
-    assert operations == {*tested, HoldServices}
+    # One needs a session that skips a host, so test_holding.py has its case. Those that read a project's
+    # files have theirs in tests/kernel/test_change_operation.py.
+    assert operations == {*tested, HoldServices, ChangeProjects, RecordFirstRelease}

@@ -25,8 +25,7 @@ from overweave.core.errors import UsageError
 from overweave.core.model import Batch
 
 if TYPE_CHECKING:
-    from overweave.deploy.all_networks import FleetDeployment
-    from overweave.deploy.run import PlannedDeployment
+    from overweave.deploy.model import Deployment, PlannedDeployment
     from overweave.operations.model import Outcome, Proposal
 
 
@@ -96,15 +95,14 @@ def deploy_overlay(
 def _perform_deployment(run: TaskRun, batch: Batch, projects: tuple[ComposeProject, ...]) -> None:
     """Deploy, or only plan that, and report. Raises `Exit` if the proof has failed, or a site is broken."""
     from overweave.cli.execution.operations import perform_operation
+    from overweave.deploy.model import DeploymentRequest
     from overweave.operations.deploy import Deploy
 
-    operation = Deploy(
-        projects,
-        replace_network=run.options.replace_network,
-        batch=batch,
-        proves_always=run.files.need_proof,
-        proves_main=bool(run.files.files),
+    replaces, needs_proof = run.options.replace_network, run.files.need_proof
+    request = DeploymentRequest(
+        projects, replaces_main=replaces, replaces_further=replaces, batch=batch, proves_further=needs_proof
     )
+    operation = Deploy(request, proves_always=needs_proof, proves_main=bool(run.files.files))
     outcome = perform_operation(
         run, operation, partial(render_deployment, run), partial(deployment_plan_to_json, projects=projects)
     )
@@ -143,7 +141,7 @@ def deployment_plan_to_json(
 
 
 def _report_deployment(
-    run: TaskRun, outcome: Outcome[PlannedDeployment, FleetDeployment], projects: tuple[ComposeProject, ...]
+    run: TaskRun, outcome: Outcome[PlannedDeployment, Deployment], projects: tuple[ComposeProject, ...]
 ) -> None:
     """Show what a deployment has done, and its proof. Raises `Exit` if that has failed."""
     result = outcome.applied.result
@@ -154,7 +152,7 @@ def _report_deployment(
     extra_json = _deployment_to_json(run, result, projects) if run.options.json else {}
     if plan:
         _report_setup(run)
-    if (islands := result.whole.done.islands) and matrix and matrix.green:
+    if (islands := result.done.islands) and matrix and matrix.green:
         run.progress("", f"{len(islands)} gossip islands were healed, without a restart")
     if matrix is not None:
         conclude_change(run, plan, matrix, **extra_json)
@@ -174,12 +172,12 @@ def _report_setup(run: TaskRun) -> None:
 
 
 def _deployment_to_json(
-    run: TaskRun, result: FleetDeployment, projects: tuple[ComposeProject, ...]
+    run: TaskRun, result: Deployment, projects: tuple[ComposeProject, ...]
 ) -> dict[str, Any]:
     """Return the keys that a deployment adds to the JSON report of its proof."""
     proofs = {"proofs": to_json_value(result.proofs)} if result.proofs else {}
     return {
-        "chosen": to_json_value(result.whole.chosen),
+        "chosen": to_json_value(result.chosen),
         **run.skipped_data,
         **projects_to_json(projects),
         **proofs,

@@ -80,16 +80,18 @@ def drain(
             sharing = survey_sharing(run.session, find_present_host(survey, host))
             staying = Staying(stay or (), keeps_ports, sharing, stay_members)
             change = for_drain(survey, host, to, staying, instructions)
-        outcome = perform_change(c, run, change)
-        if options.dry_run or not outcome.plan:
-            report_plan(run, outcome)
+        if not (outcome := perform_change(run, change)):
+            return
+        planned = outcome.applied.result.planned
+        if not outcome.applied.plan:
+            report_plan(run, planned, outcome.applied.plan)
             return
         name = change.cause.host
-        lines = [f"{name} is in use again"] if undo else _describe_drain(c, run, outcome.planned)
-        if undo and any(project.moving for project in outcome.planned.projects):
+        lines = [f"{name} is in use again"] if undo else _describe_drain(c, run, planned)
+        if undo and any(project.moving for project in planned.projects):
             lines.append("the moves have left copies of the data; `overweave data --prune` deletes them")
         report_outcome(run, outcome, "drain", lines)
-    exit_unless(outcome.is_healthy)
+    exit_unless(outcome.applied.result.is_healthy)
 
 
 def _describe_drain(c: FleetContext, run: TaskRun, planned: ChangePlan) -> list[str]:

@@ -10,7 +10,6 @@ from overweave.cli.execution.changes import (
     INSTRUCTIONS,
     perform_change,
     report_outcome,
-    report_plan,
     survey_releases,
 )
 from overweave.cli.execution.executor import FleetContext
@@ -62,18 +61,17 @@ def restore_elsewhere(
     with start_run(c, options) as run:
         restore = Restore(service, Path(backup), command, skip_backup_check, set_aside)
         change = for_fail_over(_survey_service(run, service, selection), host, to, restore, instructions)
-        outcome = perform_change(c, run, change)
-        if dry_run:
-            report_plan(run, outcome)
+        if not (outcome := perform_change(run, change)):
             return
         report_outcome(run, outcome, "fail-over", [change.result])
-    exit_unless(outcome.is_healthy)
+    exit_unless(outcome.applied.result.is_healthy)
 
 
 def catch_up(c: FleetContext, inventory: str | None = None, *, yes: bool = False) -> None:
     """Give the hosts that have missed changes the releases that the others run."""
     with start_run(c, _make_options(c, inventory, yes=yes)) as run:
         survey = survey_releases(run, survey_started_projects(run.session), NO_SELECTION)
-        outcome = perform_change(c, run, for_catching_up(survey, INSTRUCTIONS))
+        if not (outcome := perform_change(run, for_catching_up(survey, INSTRUCTIONS))):
+            return
         report_outcome(run, outcome, "rollback")
-    exit_unless(outcome.is_healthy)
+    exit_unless(outcome.applied.result.is_healthy)

@@ -42,7 +42,7 @@ def preflight(c: FleetContext, options: Options = PLAN_OPTIONS, compose: list[st
         from overweave.checks.doctor.silent import report_silent_hosts
         from overweave.checks.preflight.underlay_choices import collect_underlay_choices
         from overweave.cli.report import data, findings_text
-        from overweave.deploy.run import run_preflight
+        from overweave.deploy.preflight import run_preflight
         from overweave.fleet.layers import fold_effects
 
         projects = run.read_projects(compose)

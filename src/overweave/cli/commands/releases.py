@@ -10,7 +10,6 @@ from overweave.cli.execution.changes import (
     INSTRUCTIONS,
     perform_change,
     report_outcome,
-    report_plan,
     survey_releases,
 )
 from overweave.cli.execution.executor import FleetContext, cluster_task
@@ -90,13 +89,11 @@ def rollback(
         named, to = _take_release_number(run, selection, service or (), to)
         survey = survey_releases(run, find_projects(run, selection, named), selection)
         change = for_rollback(survey, named, to, instructions)
-        outcome = perform_change(c, run, change)
-        if options.dry_run:
-            report_plan(run, outcome)
+        if not (outcome := perform_change(run, change)):
             return
         run.progress("", change.result)
         report_outcome(run, outcome, "rollback", release=change.release)
-    exit_unless(outcome.is_healthy)
+    exit_unless(outcome.applied.result.is_healthy)
 
 
 def _take_release_number(

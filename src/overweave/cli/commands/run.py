@@ -121,7 +121,7 @@ def run(
     from overweave.cli.execution.one_offs import prepare_from_files
 
     with start_run(c, options, progress, read_only=False) as task:
-        one_off = prepare_from_files(c, task, selection, OneOffWish(service, on), request)
+        one_off = prepare_from_files(task, selection, OneOffWish(service, on), request)
         own_host = task.session.wanted.only([one_off.host])
         task.session.require_remaining_hosts()
     with start_run(c, unlocked, progress, among=own_host) as task:

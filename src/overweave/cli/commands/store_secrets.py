@@ -22,7 +22,7 @@ from overweave.cli.report import data
 from overweave.core.command import Secret
 from overweave.core.errors import Refused, UsageError
 from overweave.core.files import write_atomically
-from overweave.deploy.run import PlannedDeployment
+from overweave.deploy.model import PlannedDeployment
 from overweave.operations.model import Details, Operation, Proposal
 from overweave.operations.secrets import RotateAgentKeys, RotateCertificates, RotateGossipKey
 

@@ -11,7 +11,6 @@ from overweave.cli.execution.changes import (
     INSTRUCTIONS,
     perform_change,
     report_outcome,
-    report_plan,
 )
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.inventory_file import DEFAULT_INVENTORY
@@ -46,7 +45,7 @@ LATER_MODULES = (
     "overweave.cli.report.check.check_text",
     "overweave.cli.report.projects",
     "overweave.deploy.declared.run",
-    "overweave.projects.change.run",
+    "overweave.operations.change",
     "overweave.projects.check.addresses",
     "overweave.projects.check.services",
 )
@@ -133,14 +132,12 @@ def up(
     checkouts = [found for found in change.projects if isinstance(found, Checkout)]
     with start_run(c, options, progress, imports=LATER_MODULES) as run:
         run.note_projects(tuple(found.bundle.summary for found in checkouts))
-        outcome = perform_change(c, run, change)
-        if options.dry_run:
-            report_plan(run, outcome)
+        if not (outcome := perform_change(run, change)):
             return
         report_outcome(run, outcome, "up")
-    is_listed = has_inventory(c, options.inventory)
+    is_listed, is_healthy = has_inventory(c, options.inventory), outcome.applied.result.is_healthy
     with_names = [replace(found.source, project=found.name) for found in checkouts]
     offer_inventory(c, run, with_names, save=save_inventory)
-    if is_listed and outcome.plan and outcome.is_healthy:
+    if is_listed and outcome.applied.plan and is_healthy:
         progress("", "next: the tasks ps and logs show the services; check tests them")
-    exit_unless(outcome.is_healthy)
+    exit_unless(is_healthy)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import shlex
 from collections.abc import Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from rich.console import Group
@@ -16,7 +15,8 @@ from overweave.cli.report.serialise import build_json_report
 from overweave.cli.report.stranded import describe_stranded
 from overweave.core.errors import UsageError
 from overweave.inventory.compose.read import read_project_name
-from overweave.operations.questions import Consent, SeenSteps
+from overweave.operations.questions import Question
+from overweave.operations.run import run_operation
 from overweave.projects.change.kinds import Survey
 from overweave.projects.change.model import Change, Instructions
 from overweave.projects.releases.advice import advise_on_catching_up
@@ -25,7 +25,6 @@ from overweave.projects.survey.facts import States, survey_drains, survey_projec
 from overweave.remote.steps import Plan
 from overweave.remote.steps.packages import list_docker_install_hosts
 
-from .executor import FleetContext
 from .operations import ask_question
 from .options import CHANGING, exit_unless
 from .projects import UPDATE_HELP, Selection, choose_sources
@@ -35,8 +34,10 @@ from .session import describe_current_run
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from overweave.core.findings import Finding
+    from overweave.operations.change import ChangeResult, PlannedChange
+    from overweave.operations.model import Outcome, Proposal
     from overweave.projects.change.plan import ChangePlan
-    from overweave.projects.change.run import Outcome
 
 CHANGE_OPTIONS = CHANGING.plus("skip_unreachable")
 INSTRUCTIONS = Instructions()
@@ -66,60 +67,67 @@ def survey_releases(run: TaskRun, projects: Mapping[str, States], selection: Sel
     return Survey(session.wanted, projects, sources, survey_drains(session), away)
 
 
-def perform_change(c: FleetContext, run: TaskRun, change: Change) -> Outcome:
-    """Run a change with the user at hand, or only plan it."""
+def perform_change(run: TaskRun, change: Change) -> Outcome[PlannedChange, ChangeResult] | None:
+    """Run a change with the user at hand. A dry run reports the plan, and returns None."""
     # Imported late: `up` does that while the hosts answer.
-    from overweave.projects.change.run import Operator, run_change
+    from overweave.operations.change import read_change
 
-    operator = Operator(
-        describe_current_run(run.options.task).who, _Dialogue(run).confirm_plan, describe_stranded
-    )
-    outcome = run_change(run.session, change, operator, dry_run=run.options.dry_run)
-    if run.skipped and not run.options.dry_run:
-        run.comebacks.update(_list_comebacks(run, outcome.planned))
+    who = describe_current_run(run.options.task).who
+    with read_change(run.session, change, who, describe_stranded) as operation:
+        outcome = run_operation(run.session, operation, _ChangeDialogue(run))
+    if outcome and run.skipped:
+        run.comebacks.update(_list_comebacks(run, outcome.applied.result.planned))
     return outcome
 
 
-class _Dialogue:
-    """Shows the first plan of a change, and asks about it. Of later ones, it asks only about new
-    interruptions."""
+class _ChangeDialogue:
+    """The `Dialogue` of a change. It shows the first plan, and later ones only if they disturb containers,
+    change the services' places, or were announced."""
 
     def __init__(self, run: TaskRun) -> None:
         self._run = run
-        self._seen = SeenSteps()
-        self._consent = Consent(partial(ask_question, run.session, yes=run.options.yes))
+        self._planned: ChangePlan | None = None
         self._places: object = None
         # The plan that installs Docker announces a second one.
         self._is_announced = False
 
-    def confirm_plan(self, planned: ChangePlan, plan: Plan) -> None:
-        if planned.change.mark and not plan:
-            return  # The report of a drain says that there is nothing to do.
-        is_first = not self._seen
-        new = self._seen.take_new(plan)
-        self._show_news(planned, new)
-        statement = ""
-        if is_first and any(project.changes for project in planned.projects):
-            statement = planned.change.question
-        if new:
-            self._consent.require(new, statement)
-
-    def _show_news(self, planned: ChangePlan, new: Plan) -> None:
-        from overweave.cli.report.change_plan import render_applied_change
+    def show_proposal(self, proposal: Proposal[PlannedChange], new: Plan) -> None:
         from overweave.cli.report.projects import summarize_placements
+
+        run, planned = self._run, proposal.details.whole
+        self._planned, places = planned, [(project.places, project.notes) for project in planned.projects]
+        if run.session.is_dry_run:
+            report_plan(run, planned, proposal.plan, proposal.findings, self._list_warnings())
+        elif planned.change.mark and not proposal.plan:
+            return  # The report of a drain says that there is nothing to do.
+        elif places == self._places:
+            self.show_further_steps(new)
+        else:
+            is_first, self._places = self._places is None, places
+            if is_first or new:
+                self._show_steps(new)
+            run.print(summarize_placements(planned.projects))
+            for note in planned.change.notes if is_first else ():
+                run.print(_render_note(note))
+
+    def show_further_steps(self, plan: Plan) -> None:
+        if any(self._is_announced or step.restarts or step.destructive for step in plan.steps):
+            self._show_steps(plan)
+
+    def ask(self, question: Question) -> bool:
+        return ask_question(self._run, question)
+
+    def _show_steps(self, plan: Plan) -> None:
+        from overweave.cli.report.change_plan import render_applied_change
+
+        warnings = findings_text.render_findings(self._list_warnings())
+        self._run.print(Group(*warnings, render_applied_change(plan, self._run.session.fleet.names)))
+        self._is_announced = bool(list_docker_install_hosts(plan.steps))
+
+    def _list_warnings(self) -> list[Finding]:
         from overweave.projects.change.networks import list_warnings
 
-        run, places = self._run, [(project.places, project.notes) for project in planned.projects]
-        is_disturbing = any(step.restarts or step.destructive for step in new.steps)
-        if self._is_announced or places != self._places or is_disturbing:
-            warnings = findings_text.render_findings(list_warnings(planned, run.session.found))
-            run.print(Group(*warnings, render_applied_change(new, run.session.fleet.names)))
-            if places != self._places:
-                run.print(summarize_placements(planned.projects))
-            if self._places is None:
-                for note in planned.change.notes:
-                    run.print(_render_note(note))
-            self._places, self._is_announced = places, bool(list_docker_install_hosts(new.steps))
+        return list_warnings(self._planned, self._run.session.found) if self._planned else []
 
 
 def _render_note(note: str) -> Text:
@@ -136,27 +144,32 @@ def _list_comebacks(run: TaskRun, planned: ChangePlan) -> dict[str, str]:
     }
 
 
-def report_plan(run: TaskRun, outcome: Outcome) -> None:
-    """Show what a change would do."""
+def report_plan(
+    run: TaskRun,
+    planned: ChangePlan,
+    plan: Plan,
+    findings: Sequence[Finding] = (),
+    warnings: Sequence[Finding] = (),
+) -> None:
+    """Show what a change would do. Only the JSON report has the ``findings`` of preflight."""
     from overweave.cli.report import data
     from overweave.cli.report.change_plan import render_change_plan
     from overweave.cli.report.projects import placements_to_json, render_placements
 
-    projects, notes = outcome.planned.projects, map(_render_note, outcome.planned.change.notes)
-    warnings = findings_text.render_findings(outcome.warnings)
-    plan = render_change_plan(outcome.plan, run.session.fleet.names)
+    projects, notes = planned.projects, map(_render_note, planned.change.notes)
+    steps = render_change_plan(plan, run.session.fleet.names)
     run.show(
-        Group(*warnings, plan, *render_placements(projects), *notes),
-        data.plan(
-            outcome.plan,
-            findings=(*outcome.findings, *outcome.warnings),
-            placements=placements_to_json(projects),
-        ),
+        Group(*findings_text.render_findings(warnings), steps, *render_placements(projects), *notes),
+        data.plan(plan, findings=(*findings, *warnings), placements=placements_to_json(projects)),
     )
 
 
 def report_outcome(
-    run: TaskRun, outcome: Outcome, kind: str, lines: Sequence[str] = (), **fields: Any
+    run: TaskRun,
+    outcome: Outcome[PlannedChange, ChangeResult],
+    kind: str,
+    lines: Sequence[str] = (),
+    **fields: Any,
 ) -> None:
     """Show what a change has done, followed by some ``lines``. The JSON report is of this ``kind``, and also
     has the ``fields``. Exits if the networks' proof has failed."""
@@ -165,15 +178,16 @@ def report_outcome(
     from overweave.cli.report.projects import placements_to_json, render_outcomes
     from overweave.cli.report.site_addresses import addresses_to_json, render_addresses, render_other_ports
 
-    verdict, proof = outcome.verdict, outcome.proof
+    result, proof = outcome.applied.result, outcome.proof
+    verdict = result.verdict
     visits = verdict.visits if verdict else {}
     report = build_json_report(
         kind,
         **fields,
-        placements=placements_to_json(outcome.planned.projects),
-        **data.applied_plan_to_json(outcome.plan, proof, run.progress.seconds),
-        outcomes=outcome.services,
-        addresses=addresses_to_json(outcome.services, visits),
+        placements=placements_to_json(result.planned.projects),
+        **data.applied_plan_to_json(outcome.applied.plan, proof, run.progress.seconds),
+        outcomes=result.services,
+        addresses=addresses_to_json(result.services, visits),
         check=verdict and check_data.verdict_to_json(verdict),
     )
     if proof and proof.failed:
@@ -183,7 +197,7 @@ def report_outcome(
     shown = [check_text.render_verdict(verdict)] if verdict else []
     host_addresses = {host.name: host.access.address for host in run.session.wanted.hosts}
     addresses = (
-        *render_other_ports(outcome.planned.projects, visits, host_addresses),
-        *render_addresses(outcome.services, visits),
+        *render_other_ports(result.planned.projects, visits, host_addresses),
+        *render_addresses(result.services, visits),
     )
-    run.show(Group(*shown, *render_outcomes(outcome.services), *map(Text, lines), *addresses), report)
+    run.show(Group(*shown, *render_outcomes(result.services), *map(Text, lines), *addresses), report)

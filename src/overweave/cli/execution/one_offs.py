@@ -22,7 +22,6 @@ from overweave.projects.survey.facts import HostState, States, require_readable,
 from overweave.projects.survey.remote import NoPython
 
 from .changes import perform_change, report_outcome
-from .executor import FleetContext
 from .projects import Selection, choose_sources
 from .runner import TaskRun
 from .running_projects import list_sources_with
@@ -33,9 +32,7 @@ DATA_OPTIONS = {"--place", "--use-data", "--start-empty"}
 """`run` takes these only for a service that is not deployed."""
 
 
-def prepare_from_files(
-    c: FleetContext, run: TaskRun, selection: Selection, wish: OneOffWish, request: RunRequest
-) -> OneOff:
+def prepare_from_files(run: TaskRun, selection: Selection, wish: OneOffWish, request: RunRequest) -> OneOff:
     """Start a service's dependencies, provide its image and its data, and return its container. All output
     goes to stderr, since stdout is the command's. Raises `UsageError` and `Refused`."""
     source = _choose_source(run, selection, wish.service)
@@ -46,12 +43,13 @@ def prepare_from_files(
     run.note_projects(tuple(found.bundle.summary for found in last.projects if isinstance(found, Checkout)))
     lacking = UP_OPTIONS | DATA_OPTIONS if is_deployed else UP_OPTIONS
     with contextlib.redirect_stdout(sys.stderr), _advise_up(name, lacking):
-        for change in dependencies:
-            report_outcome(run, perform_change(c, run, change), "run")
-        outcome = perform_change(c, run, last)
-        if not outcome.is_healthy:
-            report_outcome(run, outcome, "run")
-    (plan,) = outcome.planned.projects
+        for change in (*dependencies, last):
+            outcome = perform_change(run, change)
+            assert outcome, "`run` has no dry run"
+            if change is not last or not outcome.applied.result.is_healthy:
+                report_outcome(run, outcome, "run")
+            projects = outcome.applied.result.planned.projects
+    (plan,) = projects
     assert isinstance(plan, OneOffPlan)
     return OneOff(name, wish.service, plan.host, plan.image, plan.staging, plan.files_to_stage)
 

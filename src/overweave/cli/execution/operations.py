@@ -72,11 +72,12 @@ def render_brief_plan(session: Session, plan: Plan) -> RenderableType:
     return render_applied_plan(plan, session.fleet.names)
 
 
-def ask_question(session: Session, question: Question, *, yes: bool, has_begun: bool = False) -> bool:
+def ask_question(run: TaskRun, question: Question) -> bool:
     """Have the user confirm a question, and return whether a person had to answer. Raises `UsageError` if
-    the user declines, or can't be asked. ``has_begun`` says that the run has changed something already."""
+    the user declines, or can't be asked."""
     from overweave.cli.report import access, questions
 
+    session, yes = run.session, run.options.yes
     text = questions.format_question(question)
     if question.list_subjects(Effect.RESTART_WITH_ENGINE):
         from overweave.backends.choice import suggest_swarm_backend
@@ -89,7 +90,7 @@ def ask_question(session: Session, question: Question, *, yes: bool, has_begun: 
             session.progress("", f"warning: {widening}")
         else:
             text = f"{widening} {text}".rstrip()
-    otherwise = "what needs a yes was not changed" if has_begun else "nothing was changed"
+    otherwise = "what needs a yes was not changed" if session.admitted else "nothing was changed"
     return bool(text) and confirm(
         text, yes=yes, otherwise=otherwise, prompt=questions.format_short_prompt(question)
     )
@@ -104,16 +105,17 @@ class _TaskDialogue(Generic[Details]):
     to_json: Callable[[Proposal[Details]], Mapping[str, Any]]
     after_showing: Callable[[Proposal[Details]], object]
 
-    def show_proposal(self, proposal: Proposal[Details]) -> None:
+    def show_proposal(self, proposal: Proposal[Details], new: Plan) -> None:
         if self.run.session.is_dry_run:
             self.run.show(self.render(proposal), self.to_json(proposal))
-        else:
+        elif new:
             self.run.print(self.render(proposal))
+        else:
+            return
         self.after_showing(proposal)
 
     def show_further_steps(self, plan: Plan) -> None:
         self.run.print(render_brief_plan(self.run.session, plan))
 
     def ask(self, question: Question) -> bool:
-        session = self.run.session
-        return ask_question(session, question, yes=self.run.options.yes, has_begun=bool(session.admitted))
+        return ask_question(self.run, question)

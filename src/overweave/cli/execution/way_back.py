@@ -7,9 +7,9 @@ from dataclasses import replace
 
 from overweave.core.errors import OverweaveError
 from overweave.core.protocols import Activity
+from overweave.operations.change import read_change
 from overweave.projects.change.kinds import find_present_host, for_drain, for_undrain
 from overweave.projects.change.model import Instructions, Kept, Networks
-from overweave.projects.change.run import Operator, run_change
 from overweave.projects.change.way_back import foresee_return
 from overweave.projects.hosts.drain import survey_sharing
 from overweave.projects.hosts.staying import Staying, should_keep_ports
@@ -51,10 +51,11 @@ def require_way_back(
         if any(isinstance(project, Kept) and not project.target for project in change.projects):
             return  # Only the drain itself records a first release. The check before the reboot remains.
         try:
-            outcome = run_change(session, replace(change, networks=Networks.LEAVE), Operator(), dry_run=True)
+            with read_change(session, replace(change, networks=Networks.LEAVE)) as operation:
+                planned = operation.propose(session).details.whole
         except OverweaveError as e:
             if has_drained:
                 e.also.append(f"{name} was not rebooted, because its services could not come back")
             raise
-        for warning in foresee_return(session, outcome.planned, name):
+        for warning in foresee_return(session, planned, name):
             run.progress(name, f"warning: {warning}")

@@ -1,1 +1,1 @@
-"""The one path of each change to a project: plan, ask, apply, undo, check."""
+"""A change to projects as a value, with its planner, rounds and undo. operations/change.py runs it."""

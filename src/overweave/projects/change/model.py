@@ -1,4 +1,4 @@
-"""A change to projects, as a value. `kinds` makes one for each task, and `run` carries it out."""
+"""A change to projects, as a value. `kinds` makes one for each task."""
 
 from __future__ import annotations
 

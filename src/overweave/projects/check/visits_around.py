@@ -1,11 +1,10 @@
-"""Visits before and after a task that leaves the releases as they are, such as `restart`, or the replacement
-of a network."""
+"""Visits the sites before a change, and compares them with themselves after it."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from copy import copy
+from collections.abc import Collection, Mapping, Sequence
 
+from overweave.agent.model.placement import VisitSettings
 from overweave.agent.model.visits import Visit, VisitOrder
 from overweave.core.findings import Finding
 from overweave.core.protocols import Activity
@@ -24,39 +23,43 @@ from .placements import drop_accepted
 
 
 class VisitsAround:
-    """It needs no record: the hosts note which sites have answered, for as long as the containers last."""
+    """The visits around one operation, which waits for sites as the user's ``timeout`` says. ``before`` has
+    the first ones, by host."""
 
-    def __init__(self, session: Session) -> None:
-        self._session = session
+    def __init__(self, timeout: float | None) -> None:
+        self._seconds = choose_patience(timeout)
+        self._order = VisitOrder()
+        self.before: dict[str, list[Visit]] = {}
+
+    def visit_before(
+        self,
+        session: Session,
+        hosts: Collection[str],
+        networks: Collection[str],
+        settings: Mapping[str, VisitSettings] | None = None,
+    ) -> None:
+        """Visit the sites of all projects, and of all Compose projects on some networks. ``settings`` replace
+        those that the hosts have for a project. A further call adds to the results."""
         spared = spare_projects(read_entries(session, only_unvisited=True))
-        self._order = VisitOrder(settings=spared, is_patient=True)
-        self._before: dict[str, list[Visit]] = {}
-
-    def visit_before(self, networks: Collection[str] = ()) -> None:
-        """Visit the sites of all projects, and of all Compose projects on some networks. A further call adds
-        to the results."""
-        session, order = self._session, self._order | {"networks": sorted(networks)}
-        session.progress("", Activity("visiting the sites before the change"))
-        for host, visits in visit_hosts(session, session.fleet.names, order).items():
-            self._before.setdefault(host, []).extend(visits)
-
-    def narrow(self, session: Session) -> VisitsAround:
-        """Return these visits for a session that may have fewer hosts."""
-        narrowed = copy(self)
-        narrowed._session = session
-        narrowed._before = {host: seen for host, seen in self._before.items() if host in session.hosts}
-        return narrowed
-
-    def judge_sites(
-        self, started: Collection[tuple[str, str]] = (), timeout: float | None = None
-    ) -> Sequence[Finding]:
-        """Return the findings of the sites that have answered before, and of the projects whose services were
-        ``started``."""
-        order = order_second_visits({project for project, _ in started}, self._before, self._order)
-        if not (started or order["sites"]):
-            return ()
-        check = SiteCheck(
-            self._session, order, before=self._before, started=started, seconds=choose_patience(timeout)
+        self._order = VisitOrder(
+            networks=sorted(networks), settings={**(settings or {}), **spared}, is_patient=True
         )
-        projects = survey_fleet(self._session, visits=order)[0]
-        return drop_accepted(self._session, check.judge_sites(projects))
+        session.progress("", Activity("visiting the sites before the change"))
+        for host, visits in visit_hosts(session, hosts, self._order).items():
+            self.before.setdefault(host, []).extend(visits)
+
+    def prepare_check(
+        self, session: Session, projects: Collection[str], started: Collection[tuple[str, str]]
+    ) -> SiteCheck:
+        """Return the check of some projects' sites, and of all that have answered before on the session's
+        hosts. ``started`` has each project and service that the change has started."""
+        before = {host: visits for host, visits in self.before.items() if host in session.hosts}
+        order = order_second_visits(projects, before, self._order)
+        return SiteCheck(session, order, before=before, started=started, seconds=self._seconds)
+
+    def judge_sites(self, session: Session, started: Collection[tuple[str, str]]) -> Sequence[Finding]:
+        """Make that check for the projects of the ``started`` services, and return its findings."""
+        check = self.prepare_check(session, {project for project, _ in started}, started)
+        if not (started or check.order["sites"]):
+            return ()
+        return drop_accepted(session, check.judge_sites(survey_fleet(session, visits=check.order)[0]))

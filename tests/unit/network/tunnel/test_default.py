@@ -18,8 +18,8 @@ from overweave.core.declared_networks import COMPOSE_LABEL, DECLARED_NETWORK_LAB
 from overweave.core.errors import FleetError, InventoryError, Refused, UsageError
 from overweave.core.ip import is_private_address
 from overweave.core.model import ALL_AT_ONCE, ENCRYPTED
-from overweave.deploy.all_networks import are_networks_settled
 from overweave.deploy.declared.spec import build_create_body
+from overweave.deploy.further_networks import are_networks_settled
 from overweave.inventory.load import parse_fleet
 from overweave.network.firewall.needs import FirewallNeeds
 from overweave.network.tunnel.default import needs_default_tunnel

@@ -11,7 +11,7 @@ from tests.golden.test_plans import converge_site, deploy
 
 from overweave.checks.preflight.underlay_choices import find_failed_private_addresses
 from overweave.core.findings import error
-from overweave.deploy.run import run_preflight
+from overweave.deploy.preflight import run_preflight
 from overweave.network.underlay.addresses import choose_underlay_addresses
 
 PUBLIC = [f"203.0.113.{number}" for number in (1, 2, 3)]

@@ -1,0 +1,129 @@
+"""Takes the way back after a change has failed, and says what has become of the projects."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, OverweaveError
+from overweave.deploy.changes import apply_plan
+from overweave.fleet.session import Session
+from overweave.projects.data.stranded import Stranded, find_stranded
+from overweave.projects.planning.model import ProjectPlan
+from overweave.projects.steps.one_offs import ReturnTags
+from overweave.projects.steps.services import StartServices
+from overweave.projects.survey.facts import survey_host, survey_project
+from overweave.projects.survey.remote import forget_programs
+from overweave.remote.apply.fleet_context import Done
+from overweave.remote.steps import Stage, make_plan
+
+from .model import Change
+from .networks import find_faults_below
+from .plan import ChangePlan
+from .undo import for_undo
+
+DescribeStranded = Callable[[ChangePlan, Sequence[Stranded]], Iterable[str]]
+"""Words the services that a failure has left between two hosts."""
+
+
+@contextlib.contextmanager
+def undo_failure(
+    session: Session,
+    planned: ChangePlan,
+    undo: Callable[[Change], object],
+    describe_stranded: DescribeStranded,
+    *,
+    is_trusted: bool,
+) -> Iterator[Done]:
+    """Yield the record of the steps that the block completes. If it fails, have ``undo`` run the changes that
+    lead back, and add to the error what has become of the projects. If the fleet ``is_trusted`` without
+    preflight, that runs now."""
+    done = Done()
+    try:
+        yield done
+    except OverweaveError as e:
+        stranded = [
+            found
+            for project in planned.projects
+            for found in find_stranded(project.name, project.moving.items(), planned.plan.steps, done.steps)
+        ]
+        causes = e.failures if isinstance(e, FleetError) else [e]
+        is_lost, is_interrupted = (
+            any(isinstance(c, kind) for c in causes) for kind in (ConnectionProblem, Interrupted)
+        )
+        # Ctrl-C ends a run at once, unless that would leave a service stopped.
+        stopped = {found.project for found in stranded if not found.has_started}
+        projects = [p for p in planned.projects if p.name in stopped or not is_interrupted]
+        with session.cancel.lifted() as was_cancelled:
+            if was_cancelled:
+                forget_programs(session)
+            if planned.change.one_off and not is_lost:
+                e.also += _return_lent_tags(session, planned)
+            if planned.change.undoes_failure and projects and not is_lost:
+                e.also += _undo_projects(session, planned, projects, causes, done, undo)
+            e.also += describe_stranded(planned, [_look_at_source(session, s, causes) for s in stranded])
+        if is_trusted and not (is_lost or is_interrupted):
+            e.also += (f"{f.where}: {f.line}".removeprefix(": ") for f in find_faults_below(session))
+        raise
+
+
+def _return_lent_tags(session: Session, planned: ChangePlan) -> list[str]:
+    """Undo what the images of a one-off container have done to the release's tags. Return why that failed."""
+    try:
+        for step in (step for step in planned.plan.steps if isinstance(step, ReturnTags)):
+            apply_plan(session, make_plan(Stage("tags", (step,))))
+    except OverweaveError as e:
+        return ["a tag of the release may mean the new image until the next `up`:", *str(e).splitlines()]
+    return []
+
+
+def _look_at_source(session: Session, stranded: Stranded, causes: Sequence[OverweaveError]) -> Stranded:
+    """Return a service with what its source shows now, if that answers."""
+    is_lost = any(isinstance(cause, ConnectionProblem) and cause.host == stranded.source for cause in causes)
+    if not (stranded.has_started or is_lost):
+        with contextlib.suppress(OverweaveError):
+            state = survey_host(session, stranded.source).get_state(stranded.project)
+            is_back, is_unfinished = state.runs(stranded.service), state.record["history"]["unfinished"]
+            is_placed = stranded.source in state.record["placement"]["services"].get(stranded.service, ())
+            return stranded._replace(is_back=is_back, is_settled=is_back and is_placed and not is_unfinished)
+    return stranded
+
+
+def _undo_projects(
+    session: Session,
+    planned: ChangePlan,
+    projects: Sequence[ProjectPlan],
+    causes: Sequence[OverweaveError],
+    done: Done,
+    undo: Callable[[Change], object],
+) -> list[str]:
+    """Return projects to what they ran before, and return the lines that say what has become of them."""
+    lines: list[str] = []
+    unannounced = list(causes)
+    started = {
+        (s.project.name, name) for s in done.steps if isinstance(s, StartServices) for name in s.services
+    }
+    arrived = {p.name: [name for name in p.moving if (p.name, name) in started] for p in planned.projects}
+    joint = [name for project in planned.projects if project.is_joint for name in arrived[project.name]]
+    for project in projects:
+        try:
+            states = survey_project(session, project.name)
+            undoing = for_undo(
+                planned.change, project, states, joint if project.is_joint else arrived[project.name]
+            )
+            if undoing.change:
+                while unannounced:
+                    # Only the reason for the way back: the error at the end has the log.
+                    cause = unannounced.pop(0)
+                    session.progress(cause.host, cause.message.partition("\n")[0].removesuffix(":"))
+                undo(undoing.change)
+            lines += undoing.lines
+        except Interrupted:
+            raise
+        except OverweaveError as e:
+            lines += (f"{project.name} could not be returned to its former release:", *str(e).splitlines())
+    if (mark := planned.change.mark) and (mark.drain or mark.former):
+        lines.append(
+            f"{mark.host} stays marked as drained, until `overweave drain {mark.host} --undo` succeeds"
+        )
+    return lines
