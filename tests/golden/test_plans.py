@@ -22,6 +22,7 @@ from overweave.backends.cluster_store.teardown import plan_teardown
 from overweave.core.errors import FleetError, OverweaveError
 from overweave.core.findings import findings_to_refusals
 from overweave.deploy.plan import plan_deployment
+from overweave.network.engines.python import list_vacated_hosts
 from overweave.network.guard.plans import plan_guard_removal
 from overweave.network.tunnel.phases import plan_unused_tunnel_removal
 from overweave.operations.teardown import make_teardown
@@ -400,7 +401,8 @@ def test_teardown_of_cluster_store_overlay_restores_original_host_state():
     site.carry_out(plan_deployment(before))
     assert site.facts() != before
     teardown = plan_teardown(site.facts())
-    guard_removal = plan_guard_removal(site.facts(), site.fleet.names, teardown)
+    vacated = list_vacated_hosts(site.facts(), site.fleet.names, teardown)
+    guard_removal = plan_guard_removal(site.facts(), site.fleet.names, vacated, teardown)
     site.carry_out(teardown)
     site.carry_out(guard_removal)
     for box in site.boxes.values():

@@ -110,13 +110,12 @@ def plan_remove_live_host(
     removal = backend_of(session.fleet).removal
     plan, address = removal.plan_leave(session, live, name, address, disconnect=disconnect)
     out_of_tunnel = tunnel.plan_host_leaving_tunnel(live.facts, name, address)
-    cleanup = python.plan_python_removal(live.facts, (name,), plan)
     vacated = python.list_vacated_hosts(live.facts, (name,), plan)
     cleanup = Plan(
         _plan_guards_without(live.facts, name, address).stages
-        + plan_guard_removal(live.facts, (name,), plan).stages
+        + plan_guard_removal(live.facts, (name,), vacated, plan).stages
         + mtu_probing.plan_mtu_probing_removal(live.facts, vacated).stages
-        + cleanup.stages
+        + python.plan_python_removal(live.facts, vacated, plan).stages
     )
     first_stages = monitor.plan_monitor_host_removal(
         live.facts, name, address

@@ -136,18 +136,16 @@ def _build_teardown_plan(session: Session, facts: FleetFacts, *, alone: bool) ->
         from overweave.backends.cluster_store.removal import check_store_only_containers
 
         raise_refusals(check_store_only_containers(facts, plan, lambda name: session.hosts[name].engine))
-    last_plan = python.plan_python_removal(facts, facts.fleet.names, plan)
-    leaving = python.list_vacated_hosts(facts, facts.fleet.names, plan)
-    last_plan = Plan(mtu_probing.plan_mtu_probing_removal(facts, leaving).stages + last_plan.stages)
-    first_plan = monitor.plan_monitor_removal(facts, leaving, "the deployment created it")
+    vacated = python.list_vacated_hosts(facts, facts.fleet.names, plan)
     parts = (
-        first_plan,
+        monitor.plan_monitor_removal(facts, vacated, "the deployment created it"),
         declared_removal,
         plan,
         plan_unused_tunnel_removal(facts, plan),
-        plan_guard_removal(facts, facts.fleet.names, plan),
-        _plan_firewall_removal(facts, plan),
-        last_plan,
+        plan_guard_removal(facts, facts.fleet.names, vacated, plan),
+        _plan_firewall_removal(facts, vacated, plan),
+        mtu_probing.plan_mtu_probing_removal(facts, vacated),
+        python.plan_python_removal(facts, vacated, plan),
     )
     return _mark_end_of_swarm(facts, Plan(tuple(stage for part in parts for stage in part.stages)))
 
@@ -165,7 +163,7 @@ def _mark_end_of_swarm(facts: FleetFacts, plan: Plan) -> Plan:
     return Plan(tuple(replace(stage, steps=tuple(map(mark, stage.steps))) for stage in plan.stages))
 
 
-def _plan_firewall_removal(facts: FleetFacts, teardown: Plan) -> Plan:
+def _plan_firewall_removal(facts: FleetFacts, vacated: list[str], teardown: Plan) -> Plan:
     """Plan the removal of the firewall rules that the deployment added.
 
     The rules stay if, after the ``teardown`` plan, a Docker engine still uses the deployment's swarm or
@@ -176,9 +174,7 @@ def _plan_firewall_removal(facts: FleetFacts, teardown: Plan) -> Plan:
     staying = any(host.name not in leaving and (host.uses_store or host.member.there) for host in hosts)
     if staying and not any(host.before and host.before.swarm for host in hosts):
         return Plan()
-    return firewall.plan_firewall_removal(
-        facts, python.list_vacated_hosts(facts, facts.fleet.names, teardown)
-    )
+    return firewall.plan_firewall_removal(facts, vacated)
 
 
 def _plan_declared_networks_removal(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFacts]:

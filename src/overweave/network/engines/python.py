@@ -84,11 +84,11 @@ def plan_python_install(facts: FleetFacts, names: Collection[str]) -> Plan:
     return make_plan(Stage("python", tuple(steps)), Stage("images", tuple(busybox)))
 
 
-def plan_python_removal(facts: FleetFacts, names: Collection[str], removal: Plan) -> Plan:
-    """Plan to uninstall the Python, or the fallback busybox image, that a deployment added, from the hosts on
-    which the ``removal`` plan leaves no Overweave service."""
+def plan_python_removal(facts: FleetFacts, vacated: Collection[str], removal: Plan) -> Plan:
+    """Plan to uninstall the Python, or the fallback busybox image, that a deployment added, from the hosts
+    that the ``removal`` plan has ``vacated``."""
     steps: list[Step] = []
-    for name in list_vacated_hosts(facts, names, removal):
+    for name in vacated:
         host, why = facts.hosts[name], "the deployment created it"
         if _list_hosts_unable_to_install(facts) and facts.fleet.images.probe == OWN_IMAGE:
             steps += (step for step in plan_image_removal(host, (BUSYBOX,)) if step not in removal.steps)

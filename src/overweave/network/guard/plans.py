@@ -11,7 +11,7 @@ from functools import cached_property
 from overweave.core.frozen import frozen
 from overweave.core.render import read_bundled_script, render_template
 from overweave.fleet.interface.lookup import backend_of, describe_control_plane, serves_other_network
-from overweave.network.engines.python import list_hosts_losing_services, list_vacated_hosts
+from overweave.network.engines.python import list_hosts_losing_services
 from overweave.network.required_ports import get_monitor_peer_port
 from overweave.network.underlay.addresses import choose_underlay_addresses
 from overweave.network.underlay.tunnel_interface import get_tunnel_ips
@@ -151,10 +151,12 @@ def plan_guard_narrowing(facts: FleetFacts, gone: Collection[str]) -> Plan:
     return make_plan(Stage(STAGE, tuple(steps)))
 
 
-def plan_guard_removal(facts: FleetFacts, names: Collection[str], removal: Plan) -> Plan:
-    """Plan that the guards go with the ``removal`` plan's network. One that also serves another network only
-    gives up this one's ports."""
-    vacated, leaving = list_vacated_hosts(facts, names, removal), list_hosts_losing_services(removal)
+def plan_guard_removal(
+    facts: FleetFacts, names: Collection[str], vacated: Collection[str], removal: Plan
+) -> Plan:
+    """Plan that the guards go from the hosts that the ``removal`` plan has ``vacated``. One that also serves
+    another network only gives up this one's ports."""
+    leaving = list_hosts_losing_services(removal)
     steps: list[Step] = []
     for name in (name for name in names if facts.hosts[name].guard.files):
         guard = facts.hosts[name].guard

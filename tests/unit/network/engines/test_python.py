@@ -57,5 +57,6 @@ def test_python_install_skips_host_that_lacks_package_manager_failed_before_or_i
 def test_teardown_removes_python_only_if_deployment_installed_it(deployed, state, removed):
     facts = with_python(deployed, **state)
     teardown = backend_of(facts.fleet).removal.plan_destroy(facts, alone=False)
-    assert format_steps(python.plan_python_removal(facts, facts.fleet.names, teardown)) == removed
-    assert not python.plan_python_removal(facts, facts.fleet.names, Plan())
+    vacated = python.list_vacated_hosts(facts, facts.fleet.names, teardown)
+    assert format_steps(python.plan_python_removal(facts, vacated, teardown)) == removed
+    assert not python.list_vacated_hosts(facts, facts.fleet.names, Plan())
