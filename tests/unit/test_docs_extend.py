@@ -49,6 +49,6 @@ def test_sample_diagnosis_rule_in_guide_uses_only_conditions_that_builtin_rules_
 def test_paths_named_in_extend_page_exist():
     named = set(re.findall(r"`((?:src|tests|docs|scripts)/[\w./-]+)`", PAGE))
     assert named
-    inside = re.findall(r"`((?:core|inventory|remote|overlay|backends|cli)/[\w./-]*)`", PAGE)
-    named |= {f"src/overweave/{name}" for name in inside}
+    inside = re.findall(r"`(\w+/[\w./-]+)`", PAGE)
+    named |= {f"src/overweave/{name}" for name in inside if name not in named}
     assert {name for name in named if not (ROOT / name).exists()} == set()
