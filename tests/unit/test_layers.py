@@ -132,7 +132,7 @@ def test_modules_import_only_from_lower_layers():
     upward = [
         (module, imported)
         for module in MODULES
-        for is_internal, imported in iter_imports(module, at_run_time=True)
+        for is_internal, imported in iter_imports(module)
         if is_internal
         and "/" in module
         and imported.split("/")[0] != module.split("/")[0]
@@ -336,8 +336,8 @@ def test_backends_are_imported_only_by_cli_by_migration_and_by_backend_selection
     assert [pair for pair in foreign if not pair[0].startswith((*BETWEEN_BACKENDS, *ABOVE_BACKENDS))] == []
 
 
-ONE_PATH = {"run_operation", "run_change"}
-"""The functions through which cli/ changes hosts."""
+ONE_PATH = {"run_operation"}
+"""The function through which cli/ changes hosts."""
 LENDERS = {"prepare_hosts_for_proof", "provide_images_temporarily", "repair_entries"}
 """These serve a proof: they lend it images and bridges, or mend the kernel's entries before a retry."""
 
