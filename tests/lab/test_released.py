@@ -20,6 +20,7 @@ pytestmark = pytest.mark.lab
 FLEETS = [
     pytest.param("5f140571", "28", ("--encrypt",), id="swarm-in-a-tunnel"),
     pytest.param("e8da776", "20.10-consul", (), id="first-consul"),
+    pytest.param("62237305", "20.10-consul", (), id="consul-of-0.8.0"),
     pytest.param("5f140571", "20.10-consul", (), id="consul", marks=pytest.mark.long),
     pytest.param("5f140571", "20.10-etcd", (), id="etcd", marks=pytest.mark.long),
     pytest.param("e8da776", "28", (), id="first-swarm", marks=pytest.mark.long),
