@@ -11,7 +11,6 @@ from tests.contract.fakes import FakeClock
 from tests.golden.large_fleet import render_reports
 
 import overweave
-from overweave.checks.doctor import fault as faults
 from overweave.checks.doctor.persistence import keep_persistent_faults
 from overweave.checks.doctor.silent import add_silent_host_faults
 from overweave.checks.proof.diagnose import attribute_to_lower_layers
@@ -21,6 +20,7 @@ from overweave.core.errors import EngineSilent, Unreachable
 from overweave.core.findings import Outage, error, note, warning
 from overweave.core.not_asked import UnreachableHosts
 from overweave.deploy.plan import downgrade_other_host_errors
+from overweave.fleet import fault as faults
 from overweave.fleet import layers
 from overweave.fleet.fault import Checkup, Fault
 from overweave.remote.steps import RestartEngine
