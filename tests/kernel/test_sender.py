@@ -40,6 +40,7 @@ AGENT_IMPORTS = "".join(
         "linux.listeners",
         "linux.namespaces",
         "model.records",
+        "model.record_json",
         "check.measurements",
         "model.policy",
     )

@@ -12,6 +12,7 @@
     |   +-- NoWayToPorts         ... or lets us in, but not to its ports
     +-- Refused              4   the state of the hosts does not allow this; nothing was changed
     |   +-- LabUnavailable       ... this machine can't run a lab
+    |   +-- WriteInDryRun        ... a dry run was about to change a host
     +-- CommandFailed        5   a command on a host failed
     +-- EngineError          5   the engine refused a call
     |   +-- EngineSilent         ... or accepted it and gives no answer

@@ -17,14 +17,16 @@ from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
 from overweave.inventory.load import parse_fleet
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.host_lock import FleetLock
 
 IS_FORMER = not find_spec("overweave.projects.change")
 """Whether the code is that of 3113de0b, in which the histories must find its known faults."""
 if IS_FORMER:
     from overweave.overlay.session import Session
+
+    from overweave.remote.lock import FleetLock
 else:
     from overweave.fleet.session import Session
+    from overweave.remote.host_lock import FleetLock
 
 
 @cache

@@ -19,6 +19,7 @@ from overweave.core.compose import ComposeSource
 class BorrowedHost(Host):
     def __init__(self, name, pid):
         self.name, self.on_send, self.kills_programs = name, lambda data: data, False
+        self.on_ask = lambda: None
         self._keeper, self._programs, self._answers = SimpleNamespace(pid=pid), [], {}
 
 

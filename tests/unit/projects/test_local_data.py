@@ -17,7 +17,8 @@ LIST_AS_USER = f"""\
 import json, os, sys
 from pathlib import Path
 from overweave.core.compose import ComposeSource
-from overweave.projects.reading.read import ComposeError, read_bundle
+from overweave.inventory.compose.text import ComposeError
+from overweave.projects.reading.read import read_bundle
 source = ComposeSource(Path(sys.argv[1]))
 read_bundle(source, ["a"])  # The user may be unable to import the modules.
 os.setuid({USER})

@@ -13,7 +13,7 @@ def test_ctrl_c_during_alive_check_stops_the_teardown(tmp_path):
         hosts = f"127.0.0.1:{port},localhost:{port}"
         words = ("destroy-overlay", "-H", hosts, "--dead", "127.0.0.1", "--yes")
         with subprocess.Popen(
-            [sys.executable, "-m", "overweave.cli", *words],
+            [sys.executable, "-m", "overweave", *words],
             cwd=tmp_path,
             env={"HOME": str(tmp_path), "PATH": "/usr/bin:/bin"},
             stderr=subprocess.PIPE,

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import fabric
 import pytest
+from invoke import Collection
 from fabric.main import Fab
 
 from overweave import __version__
@@ -122,7 +123,9 @@ def test_usage_error_names_mistake_and_suggests_next_step(words, said, next_step
 
 
 def make_stock_fab():
-    program = Fab(name="Fabric", binary="fab", namespace=collect(ROOT), config_class=fabric.Config)
+    program = Fab(
+        name="Fabric", binary="fab", namespace=Collection(loaded_from=ROOT), config_class=fabric.Config
+    )
     adopt(program)
     return program
 
