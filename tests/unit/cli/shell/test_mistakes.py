@@ -10,8 +10,8 @@ from pathlib import Path
 
 import fabric
 import pytest
-from invoke import Collection
 from fabric.main import Fab
+from invoke import Collection
 
 from overweave import __version__
 from overweave.cli.execution.executor import FleetExecutor
