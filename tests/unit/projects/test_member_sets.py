@@ -10,6 +10,7 @@ from overweave.core.compose import ListedMembers
 from overweave.core.errors import UsageError
 from overweave.inventory.load import parse_fleet
 from overweave.projects.hosts.members import choose_listed, find_sets
+from overweave.projects.reading.kept_data import find_kept_data
 from overweave.projects.survey.facts import DataState
 
 ETCD = {f"e{n}": f"{{image: etcd:3, volumes: ['d{n}:/data']}}" for n in (1, 2, 3)}
@@ -21,6 +22,10 @@ def read_services(folder, services):
     lines = "".join(f"  {name}: {body}\n" for name, body in services.items())
     text = f"name: shop\nservices:\n{lines}volumes: {{d1: {{}}, d2: {{}}, d3: {{}}}}\n"
     return read_files(folder, {"compose.yaml": text, "Dockerfile": "FROM etcd:3\n"})
+
+
+def find_members(bundle, states, hosts, listed):
+    return find_sets(bundle, states, hosts, listed, find_kept_data(states, bundle, hosts=hosts))
 
 
 def record_placement(**fields):
@@ -64,24 +69,24 @@ CASES = {
 
 @pytest.mark.parametrize(("services", "hosts", "listed", "sets"), CASES.values(), ids=CASES)
 def test_sets_follow_from_images_data_and_the_inventory(tmp_path, services, hosts, listed, sets):
-    assert find_sets(read_services(tmp_path, services), {"a": make_host()}, hosts, listed) == sets
+    assert find_members(read_services(tmp_path, services), {"a": make_host()}, hosts, listed) == sets
 
 
 def test_replicas_with_their_data_on_a_file_server_are_no_members(tmp_path):
     bundle = read_services(tmp_path, {"e1": ETCD["e1"]})
     states = {"a": replace(make_host(), data={key: DataState(is_shared=True) for key in bundle.storage})}
-    assert find_sets(bundle, states, SPREAD, ListedMembers()) == []
+    assert find_members(bundle, states, SPREAD, ListedMembers()) == []
 
 
 def test_member_that_is_upgraded_first_stays_in_its_set(tmp_path):
     bundle = read_services(tmp_path, ETCD | {"e1": "{image: etcd:4, volumes: ['d1:/data']}"})
-    assert find_sets(bundle, record_placement(members=ALL), {}, ListedMembers()) == ALL
+    assert find_members(bundle, record_placement(members=ALL), {}, ListedMembers()) == ALL
 
 
 @pytest.mark.parametrize("selected", [{"e1": ETCD["e1"]}, {"web": "{image: web}"}])
 def test_run_for_some_services_keeps_the_recorded_sets(tmp_path, selected):
     bundle = replace(read_services(tmp_path, selected), unselected=[*ETCD.keys() - selected.keys()])
-    assert find_sets(bundle, record_placement(members=ALL), {}, ListedMembers()) == ALL
+    assert find_members(bundle, record_placement(members=ALL), {}, ListedMembers()) == ALL
 
 
 def test_run_without_the_inventory_keeps_what_that_has_listed(tmp_path):

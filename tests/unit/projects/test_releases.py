@@ -11,12 +11,18 @@ from overweave.agent.model.releases import Version, complete_history, make_empty
 from overweave.agent.runtime import serving
 from overweave.core.errors import Refused, UsageError
 from overweave.projects.planning.strategy import choose_strategy
+from overweave.projects.reading.kept_data import find_kept_data
 from overweave.projects.reading.local_files import SavedFiles
 from overweave.projects.reading.read import Reading, read_bundle
 from overweave.projects.releases.history import Author, add_release, choose_target, record_return
 
 CHECK = "healthcheck: {test: x}"
 FIRST = "deploy: {update_config: {order: start-first}}"
+
+
+def choose_for_web(folder, files, states):
+    bundle = read_files(folder, files)
+    return choose_strategy(bundle, states, "web", find_kept_data(states, bundle))
 
 
 @pytest.mark.parametrize(
@@ -42,7 +48,7 @@ FIRST = "deploy: {update_config: {order: start-first}}"
 def test_service_starts_first_unless_something_speaks_against_two_copies(tmp_path, settings, listens, why):
     files = {MAIN: f"services: {{web: {{image: x, {settings}}}}}\nvolumes: {{data: }}", "conf": "text"}
     states = {"a": replace(make_host("web"), listening=["web"] * listens)}
-    strategy = choose_strategy(read_files(tmp_path, files), states, "web")
+    strategy = choose_for_web(tmp_path, files, states)
     assert (strategy.starts_first, strategy.why) == (not why, why)
 
 
@@ -61,13 +67,15 @@ def test_service_stops_first_if_selinux_gives_its_mount_to_one_container(
     files = {MAIN: f"services: {{web: {{image: x, {FIRST}, volumes: [{mount}]}}}}", "conf": "text"}
     host = make_host("web")
     host = replace(host, containers=tuple(c._replace(is_confined=is_confined) for c in host.containers))
-    assert choose_strategy(read_files(tmp_path, files), {"a": host}, "web").starts_first == starts_first
+    assert choose_for_web(tmp_path, files, {"a": host}).starts_first == starts_first
 
 
-def test_nobody_is_advised_to_start_a_service_with_data_first(tmp_path):
-    files = {MAIN: "services: {web: {image: x, volumes: ['data:/d']}}\nvolumes: {data: }"}
+@pytest.mark.parametrize("target", ["/var/lib/mysql", "/data/db", "/usr/share/elasticsearch/data"])
+def test_nobody_is_advised_to_start_a_database_first(tmp_path, target):
+    service = f"{{image: x, container_name: db, volumes: ['data:{target}']}}"
+    files = {MAIN: f"services: {{web: {service}}}\nvolumes: {{data: }}"}
     states = {"a": replace(make_host("web"), listening=["web"])}
-    assert choose_strategy(read_files(tmp_path, files), states, "web").remedy == ""
+    assert choose_for_web(tmp_path, files, states).remedy == ""
 
 
 def plan_replicas_on_ports(folder, ports):

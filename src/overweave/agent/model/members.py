@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from .data_keys import parse_key
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from .placement import Placement
 
@@ -34,6 +34,20 @@ def list_member_numbers(placement: Placement, service: str) -> dict[str, int]:
 def has_members(placement: Placement, service: str) -> bool:
     """Return whether a service's containers are members. The last one of a cluster stays a member."""
     return service in placement["member_numbers"] or bool(find_set(placement["members"], service))
+
+
+def list_namespace(owners: Mapping[str, str], service: str) -> list[str]:
+    """Return a service, and then the others in its network namespace. See `Placement.network_owners`."""
+    found = [service]
+    for name in found:
+        linked = (other for pair in sorted(owners.items()) if name in pair for other in pair)
+        found += [other for other in linked if other not in found]
+    return found
+
+
+def answers_for_members(placement: Placement, service: str) -> bool:
+    """Return whether a service's addresses are those of members: its own, or others in its namespace."""
+    return any(has_members(placement, name) for name in list_namespace(placement["network_owners"], service))
 
 
 def find_member_number(placement: Placement, service: str, host: str) -> int | None:

@@ -106,7 +106,8 @@ class Placement(TypedDict):
 
     - ``services``: their hosts, in the order in which the services start.
     - ``jobs``: the services that need no running container.
-    - ``stateful``: the services that can write to a volume or a folder.
+    - ``stateful``: the services that use a named volume or a folder to which one writes. Ask `keeps_data`.
+    - ``network_owners``: for each service in the network namespace of another, that one.
     - ``exclusive``: those with `order: stop-first`, which must not run beside an old copy.
     - ``fleet_socket``: those that have it in place of Docker's socket.
     - ``separate_data``: those that the inventory lists so.
@@ -131,6 +132,7 @@ class Placement(TypedDict):
     services: dict[str, list[str]]
     jobs: list[str]
     stateful: list[str]
+    network_owners: dict[str, str]
     exclusive: list[str]
     fleet_socket: list[str]
     separate_data: list[str]
@@ -149,6 +151,13 @@ class Placement(TypedDict):
     abandoned: dict[str, list[str]]
     held: list[str]
     visits: VisitSettings
+
+
+def keeps_data(placement: Placement, service: str) -> bool:
+    """Return whether the record has any data of a service. An image's own volumes show only after the start,
+    and so only in ``data``, which the first release with `up` did not write."""
+    mounts = (mount for place in placement.get("data", {}).values() for mount in place["mounts"])
+    return service in placement["stateful"] or any(name == service for name, _ in mounts)
 
 
 class StartOutcome(TypedDict, total=False):

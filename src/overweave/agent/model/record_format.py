@@ -26,6 +26,7 @@ def make_empty_record() -> ProjectRecord:
         services={},
         jobs=[],
         stateful=[],
+        network_owners={},
         exclusive=[],
         fleet_socket=[],
         separate_data=[],

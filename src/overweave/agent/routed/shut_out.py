@@ -14,7 +14,7 @@ import threading
 from typing import TYPE_CHECKING
 
 from overweave.agent.linux.commands import run_command
-from overweave.agent.model.placement import STATE_FOLDER
+from overweave.agent.model.placement import STATE_FOLDER, keeps_data
 from overweave.agent.model.routed_config import SHUT_OUT_TABLE, RoutedConfig
 
 from .errors import RUN_FOLDER, clear_error, report_error
@@ -49,7 +49,8 @@ def _iter_endangered_services() -> Iterator[str]:
             record = json.load(file)
             placement = record["placement"]
             members = (name for services in placement.get("members", ()) for name in services)
-            for name in (*placement["stateful"], *placement.get("exclusive", ()), *members):
+            keepers = (name for name in placement["services"] if keeps_data(placement, name))
+            for name in (*keepers, *placement.get("exclusive", ()), *members):
                 if record["host"] in placement["services"].get(name, ()) and not placement["is_down"]:
                     yield name
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from overweave.projects.daily.one_offs import OneOffs
     from overweave.projects.planning.model import ProjectPlan
 
-MAX_PLACEMENT_LINES, MAX_NOTE_LENGTH, MAX_SERVICE_NAMES = 6, 600, 12
+MAX_PLACEMENT_LINES, MAX_NOTE_LENGTH, MAX_SERVICE_NAMES, MAX_REMEDIES = 6, 600, 12, 3
 STYLE_CODES = re.compile(r"\x1b\[[0-9;]*[mK]")
 
 
@@ -250,8 +250,11 @@ def _render_strategies(project: ProjectPlan) -> Iterator[RenderableType]:
     remedies = group_by_key(
         (found.remedy, name) for name, found in project.strategies.items() if found.remedy
     )
-    for remedy, names in remedies.items():
+    shown = len(remedies) if VERBOSITY.get() is Verbosity.VERBOSE else MAX_REMEDIES
+    for remedy, names in [*remedies.items()][:shown]:
         yield _render_list(f"to start {join_first_items(names, 5)} first: {remedy}", "dim")
+    if others := [name for names in [*remedies.values()][shown:] for name in names]:
+        yield _render_list(f"--verbose says how to start {join_first_items(others, 5)} first", "dim")
 
 
 def _describe_downtime(project: ProjectPlan, name: str) -> str:
@@ -271,7 +274,10 @@ def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
             "members": project.members,
             "empty_hosts": project.empty_hosts.hosts,
             "moved_tags": project.images.moved_tags,
-            "updates": {name: strategy._asdict() for name, strategy in project.strategies.items()},
+            "updates": {
+                name: {"order": found.order, "why": found.why, "remedy": found.remedy}
+                for name, found in project.strategies.items()
+            },
             "notes": project.notes,
             "files": [
                 {"host": found.host, "state": FILE_STATES[found.action], "paths": found.paths}

@@ -20,12 +20,12 @@ from overweave.projects.hosts import drain
 from overweave.projects.hosts.placement import Wishes
 from overweave.projects.hosts.staying import Staying, find_staying_members
 from overweave.projects.planning.intent import Cause, Restore
+from overweave.projects.reading.kept_data import list_present_keepers
 from overweave.projects.reading.read import Reading, read_bundle
 from overweave.projects.releases.history import (
     Target,
     choose_target,
     find_history,
-    list_stateful,
 )
 from overweave.projects.releases.moves import find_former_hosts
 from overweave.projects.survey.facts import States, find_placement, require_readable
@@ -150,7 +150,7 @@ def for_rollback(survey: Survey, services: Sequence[str], number: int, instructi
     halfway = {*history["unfinished"], *removed} if history["unfinished"] else set()
     left = halfway - {*services} if services else set()
     changed = {*compare_versions(history["running"], target.versions), *history["unfinished"]} - left
-    stateful = list_stateful(states)
+    stateful = list_present_keepers(states)
     notes = [
         NO_MIGRATION,
         *(

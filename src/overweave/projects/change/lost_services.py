@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
-from overweave.agent.model.placement import OWN, DataPlace
+from overweave.agent.model.placement import OWN, DataPlace, keeps_data
 from overweave.agent.model.releases import FAIL_OVER
 from overweave.core.errors import Refused
 from overweave.core.wording import format_time
@@ -100,7 +100,7 @@ class LostService(NamedTuple):
             if (get_attempt(history, name)["former"], placement["services"].get(name))
             == (former, self.placed)
             and (
-                name not in placement["stateful"]
+                not keeps_data(placement, name)
                 or own & {key for key, _ in placement["views"].get(name, {}).values()}
             )
         ]

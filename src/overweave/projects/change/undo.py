@@ -10,8 +10,9 @@ from overweave.core.grouping import group_by_key
 from overweave.projects.planning.intent import Cause
 from overweave.projects.planning.members import is_well
 from overweave.projects.planning.model import ProjectPlan
+from overweave.projects.reading.kept_data import list_present_keepers
 from overweave.projects.releases.advice import advise_on_unfinished
-from overweave.projects.releases.history import Target, find_history, list_stateful
+from overweave.projects.releases.history import Target, find_history
 from overweave.projects.releases.moves import list_former_hosts
 from overweave.projects.steps.members import describe_members
 from overweave.projects.survey.facts import States, find_placement, list_service_ids
@@ -46,7 +47,7 @@ def for_undo(failed: Change, project: ProjectPlan, states: States, arrived: Coll
         n for n in project.bundle.services if _list_started_ids(states, n) - list_service_ids(before, n)
     }
     # An earlier run that has failed may have replaced some, too.
-    upgraded = list_stateful(states) & {
+    upgraded = list_present_keepers(states) & {
         *replaced.difference(project.moving),
         *find_history(before)["unfinished"],
     }

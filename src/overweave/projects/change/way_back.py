@@ -6,6 +6,7 @@ import shlex
 
 from overweave.agent.model.data_keys import describe_data
 from overweave.agent.model.host_health import name_service
+from overweave.agent.model.placement import keeps_data
 from overweave.agent.project.data.room import RoomSurvey, survey_room
 from overweave.core.errors import raise_refusals
 from overweave.fleet.session import Session
@@ -26,7 +27,7 @@ def spell_undo(planned: ChangePlan) -> str:
         before = find_placement(project.states)
         for service in (service for services in before["members"] for service in services):
             old, new = {*before["services"].get(service, ())}, {*project.hosts.get(service, ())}
-            if new and new < old and host in old - new and service in before["stateful"]:
+            if new and new < old and host in old - new and keeps_data(before, service):
                 words += ["--use-data", name_service(project.name, service)]
     return shlex.join(words)
 

@@ -9,6 +9,7 @@ from overweave.agent.model.data_keys import (
     parse_key,
 )
 from overweave.agent.model.mount_paths import is_host_path
+from overweave.projects.reading.kept_data import find_kept_data, list_own
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.facts import States, find_placement
 
@@ -26,7 +27,10 @@ def find_namesake(
         services = {*placement["services"], *(container.service for container in containers)}
         if 2 * len(services & bundle.services.keys()) <= len(services | bundle.services.keys()):
             continue
-        images = {container.service: container.image for container in containers if container.has_volume}
+        kept = find_kept_data(states)
+        images = {
+            c.service: c.image for c in containers if any(d.kind != PATH for d in list_own(kept, c.service))
+        }
         if not placement["written"]:
             images = dict.fromkeys(placement["stateful"], "") | images
         for key, place in placement["data"].items():

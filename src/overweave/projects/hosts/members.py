@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from overweave.agent.model.data_keys import ANONYMOUS
+from overweave.agent.model.members import find_set
 from overweave.core.compose import ListedMembers
 from overweave.core.errors import UsageError
 from overweave.core.grouping import group_by_key, join_groups
 from overweave.core.image_names import parse_image_name
+from overweave.projects.reading.kept_data import KeptByService, list_own
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.projects.survey.facts import States, find_placement
 
@@ -31,36 +34,47 @@ def choose_listed(bundle: Bundle, states: States, given: ListedMembers | None) -
 
 
 def find_sets(
-    bundle: Bundle, states: States, hosts: Mapping[str, Sequence[str]], listed: ListedMembers
+    bundle: Bundle,
+    states: States,
+    hosts: Mapping[str, Sequence[str]],
+    listed: ListedMembers,
+    kept: KeptByService,
 ) -> Sets:
     """Return the ``listed`` sets, and those that show in the other services: several with one image and each
     its own data, or one with data on several ``hosts``. Without ``hosts``, the latter are left out."""
     present = {*bundle.services, *bundle.unselected}
     named = {*listed.exceptions, *(name for services in listed.sets for name in services)}
     jobs = bundle.find_awaited(JOB_CONDITION)
-    data = {
-        name: keys
+    local = {
+        name: [found for found in list_own(kept, name) if found.is_wanted and not found.is_shared]
         for name in bundle.services.keys() - named - jobs
-        if (keys := _list_local_data(bundle, states, name, hosts.get(name, ())))
     }
+    # Services of one image have its VOLUME whatever they do, so only what the user has written joins them.
+    data = group_by_key(
+        (name, found.key) for name in local for found in local[name] if found.kind != ANONYMOUS
+    )
     alike = group_by_key((_identify_image(bundle, name), name) for name in sorted(data))
     found = [_select_separate(bundle, services, data) for services in alike.values()]
     found += _recall_sets(bundle, states, data, named)
-    spread = [[name] for name in data if len(hosts.get(name, ())) > 1]
+    spread = [
+        [name]
+        for name in local
+        if local[name]
+        and len(hosts.get(name, ())) > 1
+        and (name in data or not _runs_as_replicas(states, name))
+    ]
     sets = join_groups([*(services for services in found if len(services) > 1), *spread])
     unselected = _recall_unselected(bundle, states, named)
     sets = join_groups([*sets, *unselected, *(present.intersection(services) for services in listed.sets)])
     return sorted(sorted(services) for services in sets if services)
 
 
-def _list_local_data(bundle: Bundle, states: States, service: str, hosts: Iterable[str]) -> list[str]:
-    """Return the keys of the data that a service writes, except for what is on a file server."""
-    asked = [states[host] for host in hosts if host in states] or [*states.values()]
-    return [
-        key
-        for key, storage in bundle.storage.items()
-        if service in storage.writers and not any(state.get_data(key).is_shared for state in asked)
-    ]
+def _runs_as_replicas(states: States, service: str) -> bool:
+    """Return whether a service is on several hosts already, and no member. Its anonymous volumes then change
+    nothing about that."""
+    last = find_placement(states)
+    having = [host for host, state in states.items() if state.list_containers(service)]
+    return bool(last["services"].get(service, having)[1:]) and not find_set(last["members"], service)
 
 
 def _identify_image(bundle: Bundle, name: str) -> str:

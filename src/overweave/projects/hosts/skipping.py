@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from overweave.agent.model.placement import OWN, Placement
+from overweave.agent.model.placement import OWN, Placement, keeps_data
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.facts import States
 
@@ -87,9 +87,11 @@ def _list_sources(last: Placement, service: str, states: States) -> Iterator[str
 
 def _find_harmful_copies(placement: Placement) -> Hosts:
     """Return the abandoned hosts of the services with data, and of those that must never run twice."""
-    mounts = (mount for place in placement["data"].values() for mount in place["mounts"])
-    unique = {*placement["stateful"], *placement["exclusive"], *(name for name, _ in mounts)}
-    return {name: hosts for name, hosts in placement["abandoned"].items() if name in unique}
+    return {
+        name: hosts
+        for name, hosts in placement["abandoned"].items()
+        if keeps_data(placement, name) or name in placement["exclusive"]
+    }
 
 
 def list_lost_hosts(placement: Placement) -> set[str]:

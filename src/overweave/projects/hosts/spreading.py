@@ -8,7 +8,7 @@ from typing import NamedTuple
 from overweave.agent.model.members import find_set
 from overweave.agent.model.mount_paths import is_host_path
 from overweave.core.compose import ServiceGroup
-from overweave.projects.data.memory import recall_places
+from overweave.projects.reading.kept_data import LAYER, KeptByService, KeptData, list_own
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.projects.survey.facts import States, find_placement
 
@@ -34,14 +34,14 @@ def spread_services(
     wished: Collection[str],
     sets: Sets,
     drained: Collection[str],
-    written: Mapping[str, str] | None = None,
+    kept: KeptByService,
 ) -> Spread:
     """Return the default ``places`` with all that may move spread over the hosts. The ``wished`` services are
-    those that the user has placed, and ``written`` has a file that some have in their containers.
+    those that the user has placed.
 
     A group only changes its host for a better one, so spreading the result again changes nothing.
     """
-    return _Spreader(bundle, states, places, wished, sets, drained, written or {}).spread()
+    return _Spreader(bundle, states, places, wished, sets, drained, kept).spread()
 
 
 class _Spreader:
@@ -53,17 +53,16 @@ class _Spreader:
         wished: Collection[str],
         sets: Sets,
         drained: Collection[str],
-        written: Mapping[str, str],
+        kept: KeptByService,
     ) -> None:
         self._bundle = bundle
         self._states = states
         self._defaults = places
         self._wished = wished
         self._sets = sets
-        self._written = written
+        self._kept = kept
         self._usable = [host for host in states if host not in drained]
         self._last = find_placement(states)
-        self._remembered = recall_places(states, bundle.storage)
         idle = (name for name, service in bundle.services.items() if not service.replicas)
         self._jobs = {*self._last["jobs"], *bundle.find_awaited(JOB_CONDITION), *idle}
         self._places = dict(places)
@@ -111,10 +110,11 @@ class _Spreader:
         so do new replicas with a port, which one host could not give to all."""
         is_new = self._is_new(group)
         for name in group.services:
-            if self._has_data(name) or (not is_new and self._can_write(name)):
+            local = self._list_local_data(name)
+            if self._finds_data(name) or (not is_new and any(data.kind != LAYER for data in local)):
                 return name, "it has data there"
-            if name in self._written:
-                return name, f"it has written {self._written[name]} there"
+            if written := [data.target for data in local if data.kind == LAYER]:
+                return name, f"it has written {written[0]} there"
         if is_new and self._has_member(group):
             return None
         where = ", and that is the first host" if is_new else " there"
@@ -126,15 +126,13 @@ class _Spreader:
                 return name, f"it {need}{where}"
         return None
 
-    def _can_write(self, service: str) -> bool:
-        return any(s.is_writable and service in s.services for s in self._bundle.storage.values())
+    def _list_local_data(self, service: str) -> list[KeptData]:
+        return [data for data in list_own(self._kept, service) if not data.is_shared]
 
-    def _has_data(self, service: str) -> bool:
-        """Return whether a service's hosts have data for it, also in its image's anonymous volumes."""
+    def _finds_data(self, service: str) -> bool:
+        """Return whether a service's hosts have files in something that it keeps, or reads."""
         keys = {key for key, storage in self._bundle.storage.items() if service in storage.services}
-        keys.update(
-            k for k, place in self._remembered.items() if any(n == service for n, _ in place["mounts"])
-        )
+        keys.update(data.key for data in self._list_local_data(service))
         return any(self._states[host].get_data(key).has_data for host in self._hosts[service] for key in keys)
 
     def _describe_need_of_host(self, name: str) -> str:
@@ -155,7 +153,11 @@ class _Spreader:
         """Return whether a group is one service whose replicas may be on different hosts. On several hosts
         that the user has chosen, they count for each."""
         name = group.services[0]
-        if group.services[1:] or self._can_write(name) or count_written_replicas(self._bundle, name) < 2:
+        if (
+            group.services[1:]
+            or self._list_local_data(name)
+            or count_written_replicas(self._bundle, name) < 2
+        ):
             return False
         return len(self._hosts[name]) == 1 or name in self._last["divided"]
 

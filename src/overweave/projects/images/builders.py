@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
+from overweave.projects.reading.kept_data import find_kept_data
 from overweave.projects.reading.model import Build, Bundle
 from overweave.projects.survey.facts import States
 
@@ -60,8 +61,7 @@ def _list_hosts_with_data(
     bundle: Bundle, states: States, placed: Mapping[str, Sequence[str]]
 ) -> tuple[Collection[str], Collection[str]]:
     """Return the hosts of the services with data, and of those among them that others depend on."""
-    writers = {name for storage in bundle.storage.values() for name in storage.writers}
-    writers |= {c.service for state in states.values() for c in state.containers if c.has_volume}
+    writers = find_kept_data(states, bundle).keys()
     needed = {name for name, _ in bundle.needs} | {*bundle.unselected}
     return (
         {host for name in writers for host in placed.get(name, ())},

@@ -15,6 +15,7 @@ from overweave.agent.model.releases import Version, make_release_tag
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.grouping import group_by_key
 from overweave.core.model import Images
+from overweave.projects.reading.kept_data import KeptByService, list_own
 from overweave.projects.reading.model import Build, Bundle, PullPolicy
 from overweave.projects.releases.history import find_history
 from overweave.projects.shipping.contents import pack_builds
@@ -97,6 +98,7 @@ class ImagePlanner:
     can_build: Callable[[str, Iterable[Build]], bool]
     pull: bool
     now: float
+    kept_data: KeptByService
     versions: Mapping[str, Version] = field(default_factory=dict)
     moves_tags_back: bool = False
     restored: Collection[str] = ()
@@ -324,7 +326,7 @@ class ImagePlanner:
 
     def _plan_same_image(self, need: Need, source: Source, *, is_of_version: bool = False) -> None:
         """Give a need's hosts the image of the source, under the image's own name where that is free."""
-        has_data = not is_of_version and any(need.service in s.writers for s in self.bundle.storage.values())
+        has_data = not is_of_version and bool(list_own(self.kept_data, need.service))
         for host in need.hosts:
             state, plain = self.states[host], need.find_image(self.states, host)
             tagged = find_tagged_image(self.states, host, need)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import field
+from functools import partial
 
 from overweave.core.compose import ListedMembers
 from overweave.core.errors import raise_refusals
@@ -28,8 +29,8 @@ from overweave.projects.hosts.replicas import divide_replicas
 from overweave.projects.hosts.skipping import find_kept_hosts
 from overweave.projects.hosts.spreading import spread_services
 from overweave.projects.images.plan import ImagePlan, ImagePlanner
+from overweave.projects.reading.kept_data import KeptByService, find_kept_data, list_present_keepers
 from overweave.projects.reading.model import Build, Bundle
-from overweave.projects.releases.history import list_stateful
 from overweave.projects.survey.facts import States, find_placement
 
 from .intent import Intent
@@ -78,6 +79,7 @@ class Decisions:
     hosts: Mapping[str, Sequence[str]]
     local: Mapping[str, Sequence[str]]
     kept: Mapping[str, Sequence[str]]
+    kept_data: KeptByService
     members: Sets
     listed_members: ListedMembers
     doublings: Sequence[Doubling]
@@ -97,9 +99,13 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
     places = place_services(bundle, states, wishes, intent.choices, drained, intent.away, former)
     listed_members = choose_listed(bundle, states, intent.members)
     divided = {*find_placement(states)["divided"]}
+    find_kept = partial(
+        find_kept_data, states, bundle, volumes=around.outlook.volumes, written=around.written
+    )
     if intent.spreads:
-        sets = find_sets(bundle, states, {}, listed_members)
-        places, newly_divided = spread_services(bundle, states, places, wishes, sets, drained, around.written)
+        unplaced = find_kept()
+        sets = find_sets(bundle, states, {}, listed_members, unplaced)
+        places, newly_divided = spread_services(bundle, states, places, wishes, sets, drained, unplaced)
         divided.update(newly_divided)
     if intent.one_off:
         places = place_one_off(bundle, states, places, *intent.one_off)
@@ -114,6 +120,7 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
             name: [host for host in placed.get(name, ()) if host not in own] for name, own in hosts.items()
         }
     all_hosts = {name: [*own, *kept.get(name, ())] for name, own in hosts.items()}
+    kept_data = find_kept(hosts=all_hosts)
     bundle = divide_replicas(bundle, all_hosts, divided)
     data = plan_data(
         bundle,
@@ -142,6 +149,7 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
         can_build=around.can_build,
         pull=intent.pull,
         now=intent.time,
+        kept_data=kept_data,
         versions=versions,
         moves_tags_back=intent.moves_tags_back,
         restored=intent.restored,
@@ -157,7 +165,8 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
         hosts=hosts,
         local=local,
         kept=kept,
-        members=find_sets(bundle, states, all_hosts, listed_members),
+        kept_data=kept_data,
+        members=find_sets(bundle, states, all_hosts, listed_members, kept_data),
         listed_members=listed_members,
         doublings=doublings,
         data=data,
@@ -177,4 +186,4 @@ def _list_dropped(bundle: Bundle, states: States, intent: Intent) -> frozenset[s
     if intent.remove_orphans:
         return orphans
     # A service with data goes only on request.
-    return orphans.intersection(intent.target.removed if intent.target else ()) - list_stateful(states)
+    return orphans.intersection(intent.target.removed if intent.target else ()) - list_present_keepers(states)

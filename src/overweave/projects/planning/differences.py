@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from shlex import quote
 
 from overweave.agent.model.policy import SERVICE_LABEL
@@ -25,12 +25,12 @@ def _list_distant(bundle: Bundle, places: Places, name: str) -> list[str]:
     ]
 
 
-def find_broken_expectations(bundle: Bundle, places: Places) -> list[Finding]:
-    """Warn of the services that expect the whole project on their own host."""
-    return [*_find_broken_calls(bundle, places), *_find_local_sockets(bundle, places)]
+def find_broken_expectations(bundle: Bundle, places: Places, keepers: Collection[str]) -> list[Finding]:
+    """Warn of the services that expect the whole project on their own host. The ``keepers`` have data."""
+    return [*_find_broken_calls(bundle, places), *_find_local_sockets(bundle, places, keepers)]
 
 
-def _find_local_sockets(bundle: Bundle, places: Places) -> Iterator[Finding]:
+def _find_local_sockets(bundle: Bundle, places: Places, keepers: Collection[str]) -> Iterator[Finding]:
     """Warn of the services with Docker's socket that miss some host of the project. Proxies have a warning of
     their own, which goes by labels."""
     readers = find_socket_readers(foresee_containers(bundle, places)).values()
@@ -39,9 +39,7 @@ def _find_local_sockets(bundle: Bundle, places: Places) -> Iterator[Finding]:
         unseen = [other for other, hosts in places.items() if not {*hosts} <= {*places[name]}]
         if service.socket_targets and service.replicas and unseen and name not in exempt:
             everywhere = ",".join(sorted({host for hosts in places.values() for host in hosts}))
-            is_free = not service.has_fixed_address and all(
-                name not in storage.services for storage in bundle.storage.values() if storage.is_writable
-            )
+            is_free = not service.has_fixed_address and name not in keepers
             option = f": `--place {quote(f'{bundle.name}/{name}={everywhere}')}`" if is_free else ""
             yield warning(
                 "placement.socket",

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from itertools import count
 
 from overweave.agent.model.members import find_set, format_member_name, list_member_numbers
-from overweave.agent.model.placement import ADOPTED_SETTINGS
+from overweave.agent.model.placement import ADOPTED_SETTINGS, keeps_data
+from overweave.projects.reading.kept_data import list_own
 from overweave.projects.survey.facts import find_placement
 
 from .decisions import Decisions
@@ -44,7 +45,7 @@ class MemberNames:
         if hosts[1:]:
             return is_in_set
         had_several = bool(find_set(last["members"], name) and last["services"].get(name, [])[1:])
-        has_data = any(name in storage.writers for storage in decided.bundle.storage.values())
+        has_data = any(data.is_wanted and not data.is_shared for data in list_own(decided.kept_data, name))
         stays_member = is_in_set or (has_data and name not in decided.listed_members.exceptions)
         return stays_member and (had_several or name in last["member_numbers"])
 
@@ -55,7 +56,7 @@ class MemberNames:
         staying = [host for host in hosts if host in before and host in numbers]
         leaving = [host for host in before if host not in hosts and host in numbers]
         taken = {numbers[host] for host in staying}
-        if name not in last["stateful"]:
+        if not keeps_data(last, name):
             # Only a lost host with data is shut out. Any other may return with its member.
             lost = {*last["abandoned"].get(name, ()), *leaving} - {*hosts, *decided.states}
             taken.update(numbers[host] for host in lost & numbers.keys())

@@ -47,7 +47,7 @@ class ProjectPlan:
     ``data_stages`` and the ``rollout`` follow it.
 
     - ``is_joint``: see `Convoy`.
-    - ``guesses``: by service with data.
+    - ``guesses``: by service with data, or with further hosts.
     - ``changes_data``: it does more to data than to move it.
     - ``moving``: the source and the target of each service that stops for a move.
     - ``moves``: those of its data.

@@ -100,7 +100,9 @@ def find_empty_hosts(decided: Decisions) -> EmptyHosts:
     if intent.spreads:
         return EmptyHosts(empty)
     drained = states.keys() - {*usable}
-    spread = spread_services(bundle, states, decided.places, intent.wishes, decided.members, drained)
+    spread = spread_services(
+        bundle, states, decided.places, intent.wishes, decided.members, drained, decided.kept_data
+    )
     would_use = [host for host in empty if any(host in place.hosts for place in spread.places.values())]
     is_first_run = not any(state.has_record for state in states.values())
     return EmptyHosts(empty, would_use) if would_use or is_first_run else EmptyHosts()

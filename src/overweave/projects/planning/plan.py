@@ -17,6 +17,7 @@ from overweave.projects.data.steps import RestoreBackup
 from overweave.projects.data.transfers import Convoy
 from overweave.projects.hosts.skipping import describe_abandonment, list_lost_hosts
 from overweave.projects.hosts.staying import describe_moved_ports
+from overweave.projects.reading.kept_data import find_image_volumes
 from overweave.projects.steps.members import AwaitMembers
 from overweave.projects.steps.services import RemoveServices, StopServices
 from overweave.projects.survey.facts import find_placement
@@ -139,7 +140,7 @@ class _ProjectPlanner:
             last_deployed=find_last_deployment(states),
             images=decided.images,
             warnings=[
-                *find_broken_expectations(bundle, decided.hosts),
+                *find_broken_expectations(bundle, decided.hosts, decided.kept_data),
                 *find_proxied_calls(bundle, states, self._starts),
             ],
             states=states,
@@ -212,14 +213,23 @@ class _ProjectPlanner:
         )
 
     def _list_guesses(self) -> dict[str, Guess]:
+        """Return the guesses at the images of the services with data, and of those that come to several
+        hosts, where a VOLUME would make separate copies."""
         decided, guesses = self.decided, {}
-        bundle, images, assumed = decided.bundle, decided.images, decided.around.outlook.volumes
-        for name in {*decided.around.outlook.keepers} - decided.intent.volumes.keys():
+        bundle, images, outlook = decided.bundle, decided.images, decided.around.outlook
+        placed = find_placement(decided.states)["services"]
+        spreading = {
+            name: find_image_volumes(decided.states, bundle.services[name].image) or ()
+            for name, hosts in decided.hosts.items()
+            if hosts[1:] and {*hosts} - {*placed.get(name, ())} and name not in outlook.keepers
+        }
+        assumed = outlook.volumes
+        for name in {*outlook.keepers, *spreading} - decided.intent.volumes.keys():
             for host in decided.hosts[name][:1] if name not in images.missing else ():
                 image = images.get_image(bundle, host, name)
                 is_copied = (host, image) in images.expected and name in assumed
                 if (host, image) in images.changed and not is_copied:
-                    guesses[name] = Guess(host, image, assumed.get(name))
+                    guesses[name] = Guess(host, image, assumed.get(name, spreading.get(name)))
         return guesses
 
     @cached_property

@@ -6,7 +6,16 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from copy import deepcopy
 
 from overweave.agent.model.mount_paths import get_relocated_paths
-from overweave.agent.model.placement import ARRIVED, LEFT, OWN, CopyDetails, Placement, RecordFields, Started
+from overweave.agent.model.placement import (
+    ARRIVED,
+    LEFT,
+    OWN,
+    CopyDetails,
+    Placement,
+    RecordFields,
+    Started,
+    keeps_data,
+)
 from overweave.agent.model.service_container import is_replaced
 from overweave.core.grouping import group_by_key
 from overweave.projects.data.plan import DataPlan
@@ -14,6 +23,7 @@ from overweave.projects.data.rules import Answer
 from overweave.projects.data.steps import LeaveData, RememberData
 from overweave.projects.data.views import describe_view
 from overweave.projects.hosts.skipping import find_abandoned_hosts, find_hosts_behind
+from overweave.projects.reading.kept_data import find_network_owners
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.projects.reading.updates import STOP_FIRST
 from overweave.projects.steps.records import RecordPlacement
@@ -39,9 +49,8 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         ]:
             orphans[name] = staying
     jobs = {*unstarted, *(name for name, service in bundle.services.items() if not service.replicas)}
-    stateful = {
-        name for storage in bundle.storage.values() if storage.is_writable for name in storage.services
-    }
+    written = {data.key for found in decided.kept_data.values() for data in found if data.is_wanted}
+    stateful = {name for key in written & bundle.storage.keys() for name in bundle.storage[key].services}
     exclusive = {name for name, service in bundle.services.items() if service.update.order == STOP_FIRST}
     placed = {
         name: sorted([*found, *decided.kept.get(name, ())])
@@ -56,6 +65,7 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
             jobs | (bundle.find_awaited(JOB_CONDITION) & hosts.keys()) | (orphans.keys() & last["jobs"])
         ),
         stateful=sorted(stateful | (orphans.keys() & last["stateful"])),
+        network_owners={n: owner for n, owner in find_network_owners(last, bundle).items() if n in placed},
         exclusive=sorted(exclusive | (orphans.keys() & last["exclusive"])),
         fleet_socket=sorted({*(bundle.fleet_socket or ()), *(orphans.keys() & last["fleet_socket"])}),
         separate_data=sorted(intent.choices.services.get(Answer.SEPARATE, ())),
@@ -89,7 +99,7 @@ def _is_still_there(state: HostState | None, service: str, last: Placement) -> b
     """Return whether a host may run a service, or has a container of it that has data."""
     if not state or state.runs(service):
         return True
-    return service in last["stateful"] and bool(state.list_containers(service))
+    return keeps_data(last, service) and bool(state.list_containers(service))
 
 
 def plan_records(

@@ -105,7 +105,7 @@ class StartPlanner:
     @cached_property
     def _lookout(self) -> Lookout:
         expectations = {name: self.updates.describe_later_expectation(name) for name, _ in self.starts}
-        writers = {writer for storage in self.data.storage.values() for writer in storage.writers}
+        writers = self.decided.kept_data
         # Clients can do without one host of several.
         data_hosts = {host for name, host in self.starts if name in writers and not self.hosts[name][1:]}
         return Lookout(self.bundle.remote, expectations, self.intent.seconds, data_hosts)

@@ -2,58 +2,118 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import posixpath
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from overweave.agent.model.data_keys import (
-    parse_key,
-)
-from overweave.projects.reading.model import JOB_CONDITION, Bundle, Service
+from overweave.agent.model.data_keys import ANONYMOUS, parse_key
+from overweave.projects.reading.kept_data import LAYER, KeptByService, KeptData, list_own
+from overweave.projects.reading.model import JOB_CONDITION, Bundle, Obstacle, Service
+from overweave.projects.reading.mounts import is_data_folder
 from overweave.projects.reading.updates import START_FIRST, STOP_FIRST
 from overweave.projects.survey.facts import States
 
 ORDER_LINE = f"`deploy: {{update_config: {{order: {START_FIRST}}}}}`"
-REMEDIES = {
-    "it publishes a range of ports": f"{ORDER_LINE}, if its clients can follow it to other ports",
-    "it has no health check": f"a `healthcheck:`, or {ORDER_LINE}",
-}
-"""There is none for a service with data: nothing tells for sure that it is no database."""
-SAYS_SO, HAS_NO_PORT = "its `update_config` says so", "it listens on no port"
+SAYS_SO = Obstacle("its `update_config` says so")
+HAS_NO_PORT = Obstacle("it listens on no port", condition="it may run twice for a moment")
+HAS_NO_CHECK = Obstacle("it has no health check", "a `healthcheck:`")
+OTHER_PORTS = "its clients can follow it to other ports"
 
 
 class Strategy(NamedTuple):
-    """``why`` is the reason for which a service stops first, and ``remedy`` what would change that."""
+    """The ``obstacles`` are all reasons for which a service stops first. With one that ``forbids_second``
+    containers, even its replicas on one host stop together."""
 
     order: str
-    why: str = ""
-    remedy: str = ""
+    obstacles: tuple[Obstacle, ...] = ()
+    forbids_second: bool = False
 
     @property
     def starts_first(self) -> bool:
         return self.order == START_FIRST
 
+    @property
+    def why(self) -> str:
+        own = [found.why.removeprefix("it ") for found in self.obstacles if found.why.startswith("it ")]
+        others = [found.why for found in self.obstacles if not found.why.startswith("it ")]
+        sentence = " and ".join(filter(None, (", ".join(own[:-1]), *own[-1:])))
+        return "; ".join([f"it {sentence}", *others] if own else others)
 
-def find_obstacle(bundle: Bundle, states: States, name: str) -> str:
-    """Return why a service can't have a further container beside an old one; "" if it can."""
+    @property
+    def remedy(self) -> str:
+        """The edits that together let the service start first; "" if some obstacle would stay."""
+        if not all(found.edit or found.condition for found in self.obstacles):
+            return ""
+        edits = [found.edit for found in self.obstacles if found.edit and found != HAS_NO_CHECK]
+        if conditions := [found.condition for found in self.obstacles if found.condition]:
+            edits.append(f"{ORDER_LINE}, if {', and '.join(conditions)}")
+        elif HAS_NO_CHECK in self.obstacles:
+            edits.append(f"{HAS_NO_CHECK.edit}, or {ORDER_LINE}")
+        return "; ".join(edits)
+
+    def add_obstacles(self, obstacles: Iterable[Obstacle]) -> Strategy:
+        joined = tuple(dict.fromkeys((*self.obstacles, *obstacles)))
+        return self._replace(order=STOP_FIRST, obstacles=joined) if joined else self
+
+
+def _list_firm_obstacles(
+    bundle: Bundle, states: States, name: str, kept: Sequence[KeptData]
+) -> list[Obstacle]:
+    """Return why a service can't have a further container beside an old one, whatever its `order`."""
     service = bundle.services[name]
-    has_anonymous = any(
-        parse_key(key).service == name and data.users
-        for state in states.values()
-        for key, data in state.data.items()
-    )
+    anonymous = [
+        data.target
+        for data in kept
+        if data.kind == ANONYMOUS and data.is_present and parse_key(data.key).service == name
+    ]
+    naming = f"a named volume at {' and at '.join(anonymous)}, with `--move-data` once"
     # The new container would relabel it, and so shut the old one out.
     has_private_mount = any(mount.is_private for mount in service.mounts.values()) and any(
         container.is_confined for state in states.values() for container in state.list_containers(name)
     )
     obstacles = {
-        "it is a job": name in bundle.find_awaited(JOB_CONDITION),
-        "it publishes a fixed port": service.ports,
-        "it has a fixed address": service.has_fixed_address,
-        "another service has its namespace or its volumes": name in bundle.owners,
-        "it has an anonymous volume": has_anonymous,
-        "SELinux gives a mount with `:Z` to one container": has_private_mount,
+        Obstacle("it is a job"): name in bundle.find_awaited(JOB_CONDITION),
+        Obstacle("it publishes a fixed port", "its `ports:` on a proxy, unless it is one"): service.ports,
+        Obstacle("it has a fixed address", "no `ipv4_address` or `ipv6_address`"): service.has_fixed_address,
+        Obstacle("another service has its namespace or its volumes"): name in bundle.owners,
+        Obstacle("it has an anonymous volume", naming): anonymous,
+        Obstacle("SELinux gives a mount with `:Z` to one container", "`:z` for `:Z`"): has_private_mount,
     }
-    return next((obstacle for obstacle, holds in obstacles.items() if holds), service.update.obstacle)
+    return [*service.update.obstacles, *(obstacle for obstacle, holds in obstacles.items() if holds)]
+
+
+def list_data_obstacles(kept: Sequence[KeptData]) -> Iterator[Obstacle]:
+    """Yield why a service that keeps all this stops first, unless it has an `order`. Two containers would
+    destroy a database, so there is no remedy for what looks like one."""
+    if mounted := [data for data in kept if data.kind != LAYER]:
+        places = " and ".join(dict.fromkeys(data.target for data in mounted if data.target)) or "its data"
+        sharing = f"two containers may write to {places} at once, which destroys a database"
+        yield Obstacle("it has data", condition="" if any(map(_looks_like_database, mounted)) else sharing)
+    for data in kept:
+        if data.kind == LAYER:
+            why = f"it keeps what it has written, such as {data.target}"
+            yield Obstacle(why, condition="it can do without the files in its container")
+
+
+def _looks_like_database(data: KeptData) -> bool:
+    return is_data_folder(data.target) or posixpath.basename(data.target) in ("data", "db")
+
+
+def _list_doubts(service: Service, states: States, name: str, kept: Sequence[KeptData]) -> list[Obstacle]:
+    """Return why a service without an `order` stops first."""
+    update = service.update
+    is_checked = update.has_health_check
+    if is_checked is None:
+        containers = (container for state in states.values() for container in state.list_containers(name))
+        is_checked = any("health" in container.status for container in containers if container.is_running)
+    has_range = update.port_ranges and _has_spare_ports(service)
+    doubts = {
+        Obstacle("it publishes a range of ports", condition=OTHER_PORTS): has_range,
+        Obstacle("it has a device", condition="two containers may share its devices"): update.has_devices,
+        HAS_NO_CHECK: not is_checked,
+        HAS_NO_PORT: not any(name in state.listening for state in states.values()),
+    }
+    return [*list_data_obstacles(kept), *(doubt for doubt, holds in doubts.items() if holds)]
 
 
 def _has_spare_ports(service: Service) -> bool:
@@ -75,41 +135,32 @@ def describe_shifting_ports(bundle: Bundle, updated: Iterable[str]) -> Iterator[
                 )
 
 
-def choose_strategy(bundle: Bundle, states: States, name: str, *, is_member: bool = False) -> Strategy:
+def choose_strategy(
+    bundle: Bundle, states: States, name: str, kept_data: KeptByService, *, is_member: bool = False
+) -> Strategy:
     """Return how a running service is updated."""
-    update = bundle.services[name].update
-    if obstacle := find_obstacle(bundle, states, name):
-        return Strategy(STOP_FIRST, obstacle)
+    service, kept = bundle.services[name], list_own(kept_data, name)
+    order, firm = service.update.order, _list_firm_obstacles(bundle, states, name, kept)
+    strategy = Strategy(START_FIRST, forbids_second=bool(firm)).add_obstacles(firm)
     if is_member:
-        remedy = "list it under `except` in the inventory's `members:`" if update.order == START_FIRST else ""
-        return Strategy(STOP_FIRST, "it is a member, and keeps its address", remedy)
-    if update.order != STOP_FIRST and not _has_spare_ports(bundle.services[name]):
-        return Strategy(STOP_FIRST, "its range of ports has none to spare")
-    if update.order:
-        return Strategy(update.order, "" if update.order == START_FIRST else SAYS_SO)
-    running = [c for state in states.values() for c in state.list_containers(name) if c.is_running]
-    is_checked = update.has_health_check
-    if is_checked is None:
-        is_checked = any("health" in container.status for container in running)
-    doubts = {
-        "it has data": any(name in storage.writers for storage in bundle.storage.values())
-        or any(container.has_volume for container in running),
-        "it publishes a range of ports": bool(update.port_ranges),
-        "it has a device": update.has_devices,
-        "it has no health check": not is_checked,
-        HAS_NO_PORT: not any(name in state.listening for state in states.values()),
-    }
-    if not (reasons := [doubt for doubt, holds in doubts.items() if holds]):
-        return Strategy(START_FIRST)
-    return Strategy(STOP_FIRST, reasons[0], REMEDIES[reasons[0]] if {*reasons} <= REMEDIES.keys() else "")
+        edit = "list it under `except` in the inventory's `members:`" if order == START_FIRST else ""
+        strategy = strategy.add_obstacles([Obstacle("it is a member, and keeps its address", edit)])
+    if order == STOP_FIRST:
+        return strategy.add_obstacles([SAYS_SO])
+    if not _has_spare_ports(service):
+        why, condition = "its range of ports has none to spare", "" if order else OTHER_PORTS
+        strategy = strategy.add_obstacles([Obstacle(why, "a wider range of ports", condition)])
+    if order or is_member:
+        return strategy
+    return strategy.add_obstacles(_list_doubts(service, states, name, kept))
 
 
 def choose_move_strategy(bundle: Bundle, states: States, name: str) -> Strategy:
     """Return how a running service without data changes its host. Its other reasons to stop first, such as a
     fixed port, only concern two containers on one host."""
     if order := bundle.services[name].update.order:
-        return Strategy(order, "" if order == START_FIRST else SAYS_SO)
+        return Strategy(order, () if order == START_FIRST else (SAYS_SO,))
     # It may be a scheduler, and has no caller who would gain from an overlap.
     if not any(name in state.listening for state in states.values()):
-        return Strategy(STOP_FIRST, HAS_NO_PORT)
+        return Strategy(STOP_FIRST, (HAS_NO_PORT,))
     return Strategy(START_FIRST)

@@ -10,6 +10,7 @@ from overweave.agent.model.needs import AWAITED, JOB, SERVER
 from overweave.agent.project.readiness.waiting import Expectation
 from overweave.agent.project.services.replacement import RolloutOrder
 from overweave.projects.addresses.promises import Demand
+from overweave.projects.reading.kept_data import list_own
 from overweave.projects.reading.model import HEALTH_CONDITION, JOB_CONDITION
 
 from .decisions import Decisions
@@ -17,7 +18,7 @@ from .member_names import MemberNames
 from .members import SetChange, is_serving, may_serve
 from .mending import UNCONFIRMED
 from .starts import Starts
-from .strategy import Strategy, choose_strategy, find_obstacle
+from .strategy import Strategy, choose_strategy
 from .turns import assign_turns
 
 
@@ -40,13 +41,16 @@ class UpdatePlanner:
         running = (name for name in self.hosts if any(state.runs(name) for state in self.states.values()))
         members = MemberNames(self.decided)
         return {
-            n: choose_strategy(self.bundle, self.states, n, is_member=members.is_member(n)) for n in running
+            n: choose_strategy(
+                self.bundle, self.states, n, self.decided.kept_data, is_member=members.is_member(n)
+            )
+            for n in running
         }
 
     def rolls(self, name: str, host: str) -> bool:
         """Return whether a host replaces a service's containers in steps. Else Compose recreates them all."""
         state, replicas = self.states[host], self.bundle.services[name].replicas
-        if not (state.runs(name) and replicas) or find_obstacle(self.bundle, self.states, name):
+        if not (state.runs(name) and replicas) or self.strategies[name].forbids_second:
             return False
         return self.strategies[name].starts_first or (replicas > 1 and bool(state.list_running([name])[1:]))
 
@@ -64,7 +68,7 @@ class UpdatePlanner:
         """Return whether some container of a service, or another member, runs while one is replaced."""
         found, replicas = self._find_set(name), self.bundle.services[name].replicas
         has_others = bool(found.needed[1:] if found else self.hosts[name][1:])
-        can_roll = replicas > 1 and not find_obstacle(self.bundle, self.states, name)
+        can_roll = replicas > 1 and not self.strategies[name].forbids_second
         return (has_others or can_roll) and bool(self.choose_parallelism(name))
 
     def _find_set(self, name: str) -> SetChange | None:
@@ -139,8 +143,7 @@ class UpdatePlanner:
 
     @cached_property
     def _restarted_writers(self) -> set[str]:
-        writers = {writer for storage in self.bundle.storage.values() for writer in storage.writers}
-        return writers.intersection(name for name, _ in self.starts) - self._jobs
+        return {name for name, _ in self.starts if list_own(self.decided.kept_data, name)} - self._jobs
 
     def describe_later_expectation(self, name: str) -> Expectation:
         """Return what to expect of a service once it was ready. It may crash when the run goes on to stop the

@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from overweave.projects.reading.kept_data import LAYER, find_kept_data, list_own
 from overweave.projects.reading.updates import START_FIRST, STOP_FIRST
 
 from .decisions import Decisions
 from .model import ProjectPlan
-from .strategy import ORDER_LINE, Strategy
+from .strategy import Strategy, list_data_obstacles
 
 Written = Mapping[tuple[str, str], str]
 """By service and host, one of the files that its containers have written."""
-REMEDY = f"a `tmpfs:` for what it writes, or {ORDER_LINE}, if it can do without those files"
 
 
 def list_vacated(decided: Decisions) -> Iterator[tuple[str, str]]:
@@ -32,14 +32,18 @@ def list_vacated(decided: Decisions) -> Iterator[tuple[str, str]]:
 def add_written_files(project: ProjectPlan, decided: Decisions, written: Written) -> ProjectPlan:
     """Return a plan that says what becomes of the files of its endangered containers."""
     vacated, strategies, notes = {*list_vacated(decided)}, dict(project.strategies), [*project.notes]
+    files = {name: path for (name, _), path in sorted(written.items())}
+    kept = find_kept_data(decided.states, decided.bundle, written=files)
     for (name, host), path in sorted(written.items()):
         strategy = strategies.get(name, Strategy(STOP_FIRST))
-        must_overlap = strategy.starts_first and project.bundle.services[name].update.order == START_FIRST
+        order = project.bundle.services[name].update.order
+        must_overlap = strategy.starts_first and order == START_FIRST
         if (name, host) in vacated or must_overlap:
             notes.append(
                 f"{name} has written files such as {path} into its container on {host}, and its next one "
                 "starts without them. They stay there, and `overweave data` lists them"
             )
-        elif strategy.starts_first:
-            strategies[name] = Strategy(STOP_FIRST, f"it keeps what it has written, such as {path}", REMEDY)
+        elif name in strategies and not order:
+            layers = [data for data in list_own(kept, name) if data.kind == LAYER]
+            strategies[name] = strategy.add_obstacles(list_data_obstacles(layers))
     return replace(project, strategies=strategies, notes=notes)

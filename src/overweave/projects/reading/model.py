@@ -106,11 +106,20 @@ class Build:
     former: Build | None = None
 
 
+class Obstacle(NamedTuple):
+    """``why`` a service stops first. An ``edit`` of its definition removes that, or `order: start-first` if a
+    ``condition`` holds, or both together. It has neither if nothing should."""
+
+    why: str
+    edit: str = ""
+    condition: str = ""
+
+
 @frozen
 class UpdateConfig:
     """A service's `update_config`, and what else its definition says about two copies of it.
 
-    ``has_health_check`` is None if its image decides. ``obstacle`` is what forbids a second copy, or "".
+    ``has_health_check`` is None if its image decides. The ``obstacles`` forbid a second copy.
     Each copy takes one port of each of the ``port_ranges``.
     """
 
@@ -122,7 +131,7 @@ class UpdateConfig:
     has_health_check: bool | None
     has_stop_hooks: bool
     has_devices: bool
-    obstacle: str
+    obstacles: tuple[Obstacle, ...]
     port_ranges: tuple[Ports, ...]
 
 

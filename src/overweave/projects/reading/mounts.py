@@ -60,7 +60,7 @@ def resolve_inner_links(model: Mapping[str, Any], folder: Path) -> None:
             mount.update(source=Path(os.path.normpath(folder / real)), is_resolved=True)
 
 
-def _is_data_folder(target: str) -> bool:
+def is_data_folder(target: str) -> bool:
     """Return whether databases keep their files at such a path of a container."""
     return any(is_within(target, folder.rstrip("/")) for folder in DATA_FOLDERS)
 
@@ -146,7 +146,7 @@ class MountReader:
 
     def _scan_writable_path(self, top: Path, targets: Sequence[str]) -> tuple[str, Tree]:
         """Return the scope and the files of a path, without the data of this machine's containers."""
-        is_database = top.is_dir() and any(map(_is_data_folder, targets))
+        is_database = top.is_dir() and any(map(is_data_folder, targets))
         data = LocalData(top, self._folder, is_database=is_database)
         tree = {} if data.take(str(top)) else self._scanner.scan_tree(top, data.take)
         tree = data.drop_from(tree)

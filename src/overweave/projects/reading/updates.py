@@ -11,7 +11,7 @@ from overweave.inventory.compose.normalize import index_settings, is_true
 from overweave.inventory.compose.ports import list_port_ranges
 from overweave.inventory.compose.text import ComposeError, get_location
 
-from .model import UpdateConfig
+from .model import Obstacle, UpdateConfig
 
 START_FIRST, STOP_FIRST = "start-first", "stop-first"
 UNIT_SECONDS = {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
@@ -47,7 +47,7 @@ def read_update_config(name: str, body: Mapping[str, Any]) -> UpdateConfig:
         has_health_check=False if is_disabled else True if test else None,
         has_stop_hooks=bool(body.get("pre_stop")),
         has_devices=bool(body.get("devices") or body.get("gpus")),
-        obstacle=_find_written_obstacle(body),
+        obstacles=_list_written_obstacles(name, body),
         port_ranges=tuple(list_port_ranges(body)),
     )
 
@@ -65,14 +65,25 @@ def parse_watch_option(text: str) -> float | None:
     return _parse_duration(text) if text else None
 
 
-def _find_written_obstacle(body: Mapping[str, Any]) -> str:
+def _list_written_obstacles(name: str, body: Mapping[str, Any]) -> tuple[Obstacle, ...]:
     endpoints = [index_settings(endpoint) for endpoint in (body.get("networks") or {}).values()]
     mode = str(body.get("network_mode") or "")
+    has_mac = any(part.get("mac_address") for part in (body, *endpoints))
     obstacles = {
-        "it has a `container_name`": body.get("container_name"),
-        "it has a fixed MAC address": any(part.get("mac_address") for part in (body, *endpoints)),
-        "it is in its host's network": mode == "host",
-        "it is in another container's network": mode.startswith(("service:", "container:")),
-        "it has a `pre_start` hook": body.get("pre_start"),
+        Obstacle("it has a `container_name`", _spell_alias(name, body)): body.get("container_name"),
+        Obstacle("it has a fixed MAC address", "no `mac_address`"): has_mac,
+        Obstacle("it is in its host's network"): mode == "host",
+        Obstacle("it is in another container's network"): mode.startswith(("service:", "container:")),
+        Obstacle("it has a `pre_start` hook"): body.get("pre_start"),
     }
-    return next((obstacle for obstacle, holds in obstacles.items() if holds), "")
+    return tuple(obstacle for obstacle, holds in obstacles.items() if holds)
+
+
+def _spell_alias(name: str, body: Mapping[str, Any]) -> str:
+    """Return the edit that removes a `container_name`. Clients may call the service by that name."""
+    alias, networks = body.get("container_name"), body.get("networks") or {}
+    if alias == name or not networks:
+        return "no `container_name`"
+    if any(networks.values()) or len(networks) > 1:
+        return f"`aliases: [{alias}]` under its networks in place of `container_name`"
+    return f"`networks: {{{next(iter(networks))}: {{aliases: [{alias}]}}}}` in place of `container_name`"

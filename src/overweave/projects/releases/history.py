@@ -54,20 +54,6 @@ def get_attempt(history: History, service: str) -> Attempt:
     )
 
 
-def list_stateful(states: States) -> set[str]:
-    """Return the services that have a container which can write to a volume or a folder."""
-    placement = find_placement(states)
-    writers = {name for place in placement["data"].values() for name, _ in place["mounts"]}
-    # The first release with `up` has recorded no mounts. Its list also has those that only read.
-    writers.update(() if placement["written"] else placement["stateful"])
-    return {
-        c.service
-        for state in states.values()
-        for c in state.containers
-        if c.has_volume or c.service in writers
-    }
-
-
 def is_whole(states: States) -> bool:
     """Return whether each placed service has started well on all its hosts."""
     placed = find_placement(states)["services"]
