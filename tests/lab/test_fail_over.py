@@ -67,7 +67,8 @@ def test_no_request_reaches_the_old_database_after_a_fail_over(tmp_path, backend
             drill.power_off_hosts([lost])
 
         shop.write({".env": "VERSION=2\n"})
-        assert "no host of db answers" in shop.up("--skip-unreachable").ok().err
+        skipping = shop.up("--skip-unreachable")
+        assert (skipping.status, "db of project shop runs nowhere" in skipping.out) == (1, True), skipping
         assert shop.on(2, "docker exec shop-web-1 sh -c 'echo $VERSION'") == "2\n"
         if fault == "partition":
             assert "--start-empty db" in shop.up("--skip-unreachable", *shop.place(db=2)).said

@@ -61,7 +61,8 @@ def test_deploy_reports_refused_ssh_port_and_unreachable_host(untouched):
         f"{NET}.99: no answer from {NET}.99 port 22 within 1 s\n"
         "  -> is the host up, and does a firewall let ssh through?\n"
         "  nothing was changed: this command needs all of its hosts\n"
-        f"  -> to go on without host2, {NET}.99, use -H host1\n"
+        f"  -> to go on without host2, {NET}.99, add --skip-unreachable\n"
+        "  -> before a first deployment, or with a cluster store, use -H host1\n"
         f"  -> if host2 is gone for good: `overweave remove-host host2 --dead {kept}`\n"
         f"  -> if {NET}.99 is gone for good: `overweave remove-host {NET}.99 --dead {kept}`",
     )

@@ -81,7 +81,8 @@ def test_services_return_after_a_cut_unless_they_were_stopped_or_moved(tmp_path,
             crash_until_given_up(bed, "shop-app-1")
         await_journal(bed, "shop-moved-1 waits until this host hears the others")
         bed.do("host2", ADD_DEVICE)
-        shop.up("--skip-unreachable", *shop.place(moved=1)).ok()
+        skipping = shop.up("--skip-unreachable", *shop.place(moved=1))
+        assert (skipping.status, "app of project shop runs nowhere" in skipping.out) == (1, True), skipping
         bed.do("host2", "iptables -D INPUT -p tcp --dport 22 -j REJECT --reject-with tcp-reset")
         faults.clear_faults(second)
 

@@ -60,7 +60,8 @@ def test_deploy_refuses_unreachable_host_and_suggests_alternatives(silent):
         f"overweave: host2: {why}\n"
         f"  -> {REFUSED_HINT}\n"
         "  nothing was changed: this command needs all of its hosts\n"
-        "  -> to go on without host2, use -H host1,host3\n"
+        "  -> to go on without host2, add --skip-unreachable\n"
+        "  -> before a first deployment, or with a cluster store, use -H host1,host3\n"
         "  -> if host2 is gone for good: `overweave remove-host host2 --dead`"
     )
     assert bed.state() == before

@@ -111,20 +111,23 @@ def collect_connection_errors(outcome: ParallelResults[str, None]) -> Mapping[st
     return outcome.errors
 
 
-def require_all_connected(outcome: ParallelResults[str, None]) -> None:
+def require_all_connected(outcome: ParallelResults[str, None], *, offers_skipping: bool = False) -> None:
     """Raise the errors of any hosts that could not be connected to.
 
     If some hosts connected and the rest did not answer at all, the error says how to continue without the
-    rest.
+    rest. A task that ``offers_skipping`` must be told of the hosts that have services or networks.
     """
     try:
         outcome.all()
     except OverweaveError as e:
         if outcome.values and all(isinstance(error, Unreachable) for error in outcome.errors.values()):
-            unreachable = outcome.errors
+            unreachable, others = outcome.errors, f"use -H {','.join(outcome.values)}"
+            skipping = (
+                f"add --skip-unreachable\n  -> before a first deployment, or with a cluster store, {others}"
+            )
             e.also += [
                 "nothing was changed: this command needs all of its hosts",
-                f"-> to go on without {', '.join(unreachable)}, use -H {','.join(outcome.values)}",
+                f"-> to go on without {', '.join(unreachable)}, {skipping if offers_skipping else others}",
                 *list_removal_hints(unreachable),
             ]
         raise

@@ -230,14 +230,15 @@ def connect(
     accept_new_host_keys: bool = False,
     record: Recorder = discard_record,
     skip_unreachable: bool = False,
+    offers_skipping: bool = False,
     meanwhile: Callable[[], object] = lambda: None,
     is_dry_run: bool = False,
 ) -> Iterator[Session]:
     """Connect to all hosts by ssh in parallel, yield a `Session`, and close the connections afterwards.
 
     Raises `FleetError` with the reason for each unreachable host. With ``skip_unreachable``, such hosts
-    are left out of the session instead, provided that at least one host is reachable. ``meanwhile`` is
-    called while the hosts answer.
+    are left out of the session instead, provided that at least one host is reachable. If the task
+    ``offers_skipping``, the error names that option. ``meanwhile`` is called while the hosts answer.
     """
     cancel = CancelFlag(lambda what: progress("", what))
     ssh_hosts: dict[str, SshHost] = {}
@@ -280,7 +281,7 @@ def connect(
         if skip_unreachable:
             session.leave_out(collect_connection_errors(outcome))
         else:
-            require_all_connected(outcome)
+            require_all_connected(outcome, offers_skipping=offers_skipping)
         yield session
     finally:
         # In parallel, because each takes up to 0.1 s: paramiko's threads check that often if they should end.

@@ -184,6 +184,16 @@ def test_unreachable_host_error_explains_how_to_continue_without_host():
     )
 
 
+def test_task_that_can_skip_hosts_names_that_option_first():
+    outcome = simulate_connections(host1=None, host2=Unreachable("no answer"))
+    with pytest.raises(Unreachable) as caught:
+        require_all_connected(outcome, offers_skipping=True)
+    assert str(caught.value).splitlines()[2:4] == [
+        "  -> to go on without host2, add --skip-unreachable",
+        "  -> before a first deployment, or with a cluster store, use -H host1",
+    ]
+
+
 def test_sudo_failure_gets_no_hint_to_skip_host():
     with pytest.raises(SudoProblem) as caught:
         require_all_connected(

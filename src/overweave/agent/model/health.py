@@ -26,11 +26,11 @@ from .host_health import (
     name_service,
 )
 from .members import find_set, list_members
-from .placement import Placement, ProjectRecord, StartOutcome
+from .placement import Placement, ProjectRecord, StartOutcome, keeps_data
 from .vitals import UNKNOWN_CODE, Vitals
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Container, Iterator, Mapping, Sequence
+    from collections.abc import Container, Iterator, Mapping, Sequence
 
 LOW_SHARE, LOW_BYTES = 0.1, 20_000 * MEGABYTE
 
@@ -151,7 +151,7 @@ def _judge_job(own: Sequence[Vitals]) -> Iterator[Ailment]:
 def _judge_strays(placement: Placement, host: str, own: Sequence[Vitals]) -> Iterator[Ailment]:
     for container in [container for container in own if container.state == "running"][:1]:
         service = container.service
-        if container.has_volume or service in placement["stateful"]:
+        if container.has_volume or keeps_data(placement, service):
             problem = "runs here with its own data"
         elif host in placement["abandoned"].get(service, ()):
             problem = "still runs here"
@@ -159,14 +159,6 @@ def _judge_strays(placement: Placement, host: str, own: Sequence[Vitals]) -> Ite
             continue
         problem += f", and is placed on {', '.join(placement['services'][service])}"
         yield Ailment(MISPLACED, True, container.project, service, problem, container.name)
-
-
-def judge_homeless(project: str, placement: Placement, members: Collection[str]) -> Iterator[Ailment]:
-    """Yield an error for each service whose hosts are all no ``members`` of the fleet any more."""
-    for service, hosts in () if placement["is_down"] else placement["services"].items():
-        if service not in placement["jobs"] and not any(host in members for host in hosts):
-            problem = f"runs nowhere: {', '.join(hosts)} has left the fleet"
-            yield Ailment(NOT_RUNNING, True, project, service, problem)
 
 
 def list_unfinished(record: ProjectRecord) -> list[str]:

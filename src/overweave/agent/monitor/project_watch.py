@@ -8,7 +8,8 @@ import time
 from typing import TYPE_CHECKING
 
 from overweave.agent.check.survey import ENGINE_SECONDS, ContainerSurveyor, Survey
-from overweave.agent.model.health import judge_disks, judge_homeless, judge_project, list_unfinished
+from overweave.agent.model.health import judge_disks, judge_project, list_unfinished
+from overweave.agent.model.homeless import GONE, SILENT, advise_on_homeless, judge_homeless
 from overweave.agent.model.host_health import (
     NOT_RUNNING,
     UNFINISHED,
@@ -127,9 +128,11 @@ class ProjectWatch:
         if stamps != self._stamps:
             self._stamps, (self._records, self._damage) = stamps, read_records()
 
-    def judge_projects(self, others: Mapping[str, Listing], members: Collection[str]) -> list[Ailment]:
+    def judge_projects(
+        self, others: Mapping[str, Listing], members: Collection[str], silent: Collection[str] = ()
+    ) -> list[Ailment]:
         """Return what is wrong by the last observation. ``others`` has this round's lists of some of the
-        fleet's ``members``."""
+        fleet's ``members``, and the ``silent`` ones were asked in vain."""
         records, health = self._seen
         serving = {self._host: (), **{host: listing.serving for host, listing in others.items()}}
         ailments = [*judge_disks(health.disks)]
@@ -137,10 +140,14 @@ class ProjectWatch:
             ailments.append(Ailment(NOT_RUNNING, True, project, "", describe_damage(project, reason)))
         for project, record in records.items():
             ailments += judge_project(project, record, health, serving)
-            ailments += self._judge_record(project, record, members)
+            ailments += self._judge_record(project, record, members, silent, serving)
             ailments += judge_groups(project, record, {**serving, self._host: health.serving}, self.witnesses)
         ailments += self._judge_visits(health)
-        witnesses = (*_iter_witnesses(ailments, records, serving), *_iter_fellow_hosts(records))
+        witnesses = (
+            *_iter_witnesses(ailments, records, serving),
+            *_iter_fellow_hosts(records),
+            *_iter_stand_ins(records, silent),
+        )
         self.witnesses = [*dict.fromkeys(witnesses)][: 2 * MAX_ASKED_HOSTS]
         changing = [name for name, record in records.items() if _is_changing(record)]
         is_locked = any(ailment.is_error for ailment in ailments) and is_locked_for_change()
@@ -154,14 +161,33 @@ class ProjectWatch:
         return [ailment for _, ailment in judge_visits(self.visits, self._host, time.time())]
 
     def _judge_record(
-        self, project: str, record: ProjectRecord, members: Collection[str]
+        self,
+        project: str,
+        record: ProjectRecord,
+        members: Collection[str],
+        silent: Collection[str],
+        heard: Collection[str],
     ) -> Iterator[Ailment]:
         if unfinished := list_unfinished(record):
             problem = f"a change of {', '.join(unfinished)} in project {project} is half done"
             yield Ailment(UNFINISHED, True, project, "", problem)
         # Otherwise the project was started under other names for the hosts.
-        if record["host"] == self._host:
-            yield from judge_homeless(project, record["placement"], members)
+        if record["host"] != self._host:
+            return
+        placement = record["placement"]
+        gone = {host for hosts in placement["services"].values() for host in hosts}.difference(members)
+        absences = {**dict.fromkeys(silent, SILENT), **dict.fromkeys(gone, GONE)}
+        for ailment in judge_homeless(project, placement, absences):
+            advice = advise_on_homeless(project, placement, ailment.service, absences, heard)
+            yield ailment._replace(problem=f"{ailment.problem}; {advice}")
+
+
+def _iter_stand_ins(records: Mapping[str, ProjectRecord], silent: Collection[str]) -> Iterator[str]:
+    """Yield the hosts of each service that has a ``silent`` one, to learn whether it runs anywhere."""
+    for record in records.values():
+        for hosts in record["placement"]["services"].values():
+            if any(host in silent for host in hosts):
+                yield from hosts[:MAX_ASKED_HOSTS]
 
 
 def _iter_witnesses(

@@ -14,6 +14,7 @@ from overweave.agent.model.records import (
     FAILED,
     MAX_TEXT_LENGTH,
     NO_ENGINE,
+    NO_PEER,
     POOL_FULL,
     SUSPECT,
     VISITS,
@@ -32,7 +33,7 @@ from .state import HostFigures
 from .surveys import SurveyCache
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Mapping, Sequence
 
 INTERVAL_SECONDS = 9
 """From the start of a round to the next one. To confirm a failure takes up to 9 s more, so it is red within
@@ -56,6 +57,7 @@ class RoundScheduler:
         )
         self._calls, self._projects, self._settings = CallWatch(), projects, settings
         self._started, self._engine = 0.0, EngineWatch()
+        self._asked: list[Host] = []
 
     def apply_settings(self, settings: ProbeSettings) -> None:
         """Use new settings from the next round on."""
@@ -68,10 +70,10 @@ class RoundScheduler:
         seconds old those lists may be."""
         self._started = time.monotonic()
         witnesses = (host for host in self._settings.other_hosts if host.name in self._projects.witnesses)
-        hosts = [*dict.fromkeys((*self._neighbours.now, *witnesses))]
-        return hosts, RETRY_SECONDS if self.suspects else INTERVAL_SECONDS + 1
+        self._asked = [*dict.fromkeys((*self._neighbours.now, *witnesses))]
+        return self._asked, RETRY_SECONDS if self.suspects else INTERVAL_SECONDS + 1
 
-    def finish_round(self, others: Mapping[str, Listing], more: Iterable[Result] = ()) -> float:
+    def finish_round(self, others: Mapping[str, Listing], more: Sequence[Result] = ()) -> float:
         """Send the round's probes, update the monitor's state, and return the seconds until the next round.
 
         ``others`` has the other hosts' container lists. ``more`` are extra results to report.
@@ -81,7 +83,12 @@ class RoundScheduler:
         if outage := (f"{lack.problem}: {lack.fix}"[:MAX_TEXT_LENGTH] if lack else problem):
             more = (*more, Result(NO_ENGINE, source_host=self._host, problem=outage))
         other_hosts = [host.name for host in self._settings.other_hosts]
-        ailments = [] if problem else self._projects.judge_projects(others, (self._host, *other_hosts))
+        # A host that refuses a connection is up, and only its monitor is not.
+        alive = {r.target_host for r in more if r.check == NO_PEER and r.problem.endswith("refused")}
+        silent = [host.name for host in self._asked if host.name not in others and host.name not in alive]
+        ailments = (
+            [] if problem else self._projects.judge_projects(others, (self._host, *other_hosts), silent)
+        )
         warnings = [describe_ailment(found, self._host) for found in ailments if not found.is_error]
         agent_error = Result(AGENT_ERROR, source_host=self._host)
         more = (

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 from invoke.exceptions import Exit
 from rich.console import Group
@@ -22,10 +23,14 @@ from overweave.cli.execution.sections import Section
 from overweave.cli.report import not_asked
 from overweave.cli.report.check import check_text
 from overweave.cli.report.site_addresses import render_addresses
+from overweave.cli.report.survival import render_survivals, survivals_to_json
 from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Finding, warning
 from overweave.core.not_asked import UnreachableHosts
-from overweave.projects.check.placements import add_cut_off_losses, check_with_visits
+from overweave.projects.check.placements import add_cut_off_losses, check_with_visits, list_survivals
+
+if TYPE_CHECKING:
+    from overweave.projects.check.survival import Survival
 
 CHECK_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
 
@@ -58,16 +63,19 @@ def check(c: FleetContext, options: Options = CHECK_OPTIONS, compose: list[str] 
         start_run(c, options, skip_unreachable=True) as run,
     ):
         differences = _compare_compose_files(run, compose)
-        findings, visits = run.gather(check_with_visits)
+        findings, visits, projects = run.gather(check_with_visits)
         verdict = replace(run.gather(run_check, [*differences, *findings]), visits=visits)
         verdict = run.gather(add_cut_off_losses, verdict)
+        survivals = list_survivals(run.session, projects, verdict)
         if run.files.on_stdout:
             last.callback(run.progress, "", verdict.summary)
         else:
             addresses = render_addresses(sorted({v.project for own in visits.values() for v in own}), visits)
-            last.callback(run.print, Group(*addresses, check_text.render_verdict(verdict)))
+            last.callback(
+                run.print, Group(*addresses, *render_survivals(survivals), check_text.render_verdict(verdict))
+            )
         if run.files.files:
-            _write_reports(run, verdict)
+            _write_reports(run, verdict, survivals)
         exit_unless(verdict.healthy)
 
 
@@ -98,7 +106,7 @@ def _print_log_path_early() -> Iterator[None]:
         raise
 
 
-def _write_reports(run: TaskRun, verdict: CheckVerdict) -> None:
+def _write_reports(run: TaskRun, verdict: CheckVerdict, survivals: Sequence[Survival]) -> None:
     """Write the check's result to the requested JSON, JUnit, Prometheus and HTML files."""
     # Imported late: most runs write no file.
     from overweave.cli.report import data
@@ -110,6 +118,7 @@ def _write_reports(run: TaskRun, verdict: CheckVerdict) -> None:
     extra_json = not_asked.not_asked_to_json(missing) | (
         {"proof": data.proof_to_json(proof)} if verdict.proof and missing else {}
     )
+    extra_json["survival"] = survivals_to_json(survivals)
     why = not_asked.format_reasons(missing)
     run.files.write(
         json=lambda: output_files.format_json(check_data.verdict_to_json(verdict) | extra_json),

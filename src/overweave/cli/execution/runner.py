@@ -173,6 +173,7 @@ def start_run(
         progress=progress,
         task=options.task if "wait_lock" in options.names else "",
         wait_lock=options.wait_lock,
+        offers_skipping="skip_unreachable" in options.names,
         dry_run=options.dry_run,
         network=options.network,
         subnet=options.subnet,

@@ -63,6 +63,7 @@ def open_session(
     wait_lock: float = 0,
     read_only: bool = False,
     skip_unreachable: bool = False,
+    offers_skipping: bool = False,
     among: Fleet | None = None,
     imports: Sequence[str] = (),
     dry_run: bool = False,
@@ -75,6 +76,7 @@ def open_session(
     - ``wait_lock``: how many seconds to wait for another run's lock.
     - ``skip_unreachable``: continue without hosts that don't answer, and then exit with
       `UNREACHABLE_EXIT_CODE`.
+    - ``offers_skipping``: the task has the option --skip-unreachable.
     - ``among``: a fleet to use instead of the command line's.
     - ``imports``: the modules that the task needs next. They load while the hosts are being connected.
     - ``dry_run``: refuse all that would change a host.
@@ -107,6 +109,7 @@ def open_session(
                 accept_new_host_keys=accept_new_host_keys,
                 record=record,
                 skip_unreachable=skip_unreachable,
+                offers_skipping=offers_skipping,
                 meanwhile=lambda: [import_module(name) for name in imports],
                 is_dry_run=dry_run,
             )

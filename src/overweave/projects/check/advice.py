@@ -45,8 +45,8 @@ RELEASE_SECONDS = 3600
 
 
 def explain_ailment(ailment: Ailment, host: str, states: States, now: float) -> Finding:
-    """Return the finding for an ailment on a host, or on none for ""."""
-    containers = states[host].health.containers if host else ()
+    """Return the finding for an ailment on a host."""
+    containers = states[host].health.containers
     container = next((found for found in containers if found.name == ailment.container), None)
     finding = (error if ailment.is_error else warning)(
         ailment.check,
@@ -67,12 +67,6 @@ def _advise(ailment: Ailment, host: str, states: States, container: Vitals | Non
     project, service = quote(ailment.project), quote(ailment.service)
     if ailment.check in (DISK, READ_ONLY, HANGING):
         return _advise_on_disk(ailment)
-    if not host:
-        return (
-            "if it had data, add its host again; "
-            f"`overweave up -p {project} --place {service}=HOST --start-empty {service}` starts it afresh, "
-            "without anything that it has written"
-        )
     if ailment.check == HELD:
         if host in find_placement(states)["abandoned"].get(ailment.service, ()):
             return f"`overweave add-host {quote(host)}` takes the host back without it"

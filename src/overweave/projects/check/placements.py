@@ -6,7 +6,7 @@ from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.host_health import REDUNDANCY
+from overweave.agent.model.host_health import NOT_RUNNING, REDUNDANCY
 from overweave.agent.model.placement import (
     STATE_FOLDER,
 )
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from overweave.projects.planning.outcomes import Outcomes
     from overweave.projects.survey.facts import States
     from overweave.projects.visits.rounds import SiteCheck
+
+    from .survival import Survival
 
 HAS_RECORDS = query("test", "-d", STATE_FOLDER)
 
@@ -51,27 +53,43 @@ def check_placements(
     return [*findings, *(fault.finding for fault in find_address_faults(session, names))]
 
 
-def check_with_visits(session: Session) -> tuple[list[Finding], Mapping[str, Sequence[Visit]]]:
-    """Return the findings of all projects, and each host's visits."""
+def check_with_visits(
+    session: Session,
+) -> tuple[list[Finding], Mapping[str, Sequence[Visit]], Mapping[str, States]]:
+    """Return the findings of all projects, each host's visits, and the projects."""
     if not _has_projects(session):
-        return [], {}
+        return [], {}, {}
     from overweave.projects.visits.rounds import SiteCheck
 
     sites = SiteCheck.create(session)
-    return check_placements(session, sites=sites), sites.visits
+    return check_placements(session, sites=sites), sites.visits, sites.projects
+
+
+def list_survivals(session: Session, projects: Mapping[str, States], verdict: CheckVerdict) -> list[Survival]:
+    """Return which hosts' loss each project would not survive. With a single host, that needs no saying."""
+    if not (projects and session.wanted.names[1:]):
+        return []
+    from .survival import judge_survival
+
+    lost = {*session.wanted.names}.difference(session.hosts).union(_list_cut_off(session, verdict))
+    return [found for name, states in projects.items() if (found := judge_survival(name, states, lost))]
+
+
+def _list_cut_off(session: Session, verdict: CheckVerdict) -> Collection[str]:
+    proof = verdict.proof
+    return proof.cut_off_hosts if proof and proof.network == session.fleet.network.name else ()
 
 
 def add_cut_off_losses(session: Session, verdict: CheckVerdict) -> CheckVerdict:
-    """Return a verdict in which the replicas and members of cut-off hosts count as lost. Only the proof shows
+    """Return a verdict in which the services of cut-off hosts count as lost. Only the proof shows
     these hosts, because their containers may pass their own health checks."""
-    proof = verdict.proof
-    cut_off = proof.cut_off_hosts if proof and proof.network == session.fleet.network.name else ()
+    cut_off = _list_cut_off(session, verdict)
     if not (cut_off and _has_projects(session)):
         return verdict
-    from .services import judge_redundancy_without
+    from .services import judge_losses_without
 
-    losses = drop_accepted(session, [*judge_redundancy_without(session, cut_off)])
-    others = (finding for finding in verdict.findings if finding.check != REDUNDANCY)
+    losses = drop_accepted(session, [*judge_losses_without(session, cut_off)])
+    others = (f for f in verdict.findings if f.host or f.check not in (REDUNDANCY, NOT_RUNNING))
     return replace(verdict, findings=tuple(sorted((*others, *losses), key=rank_finding)))
 
 

@@ -1,4 +1,4 @@
-"""Finds the sets and replicated services that would not survive the loss of a host as they should. Pure."""
+"""Finds what the loss of hosts has done to services and sets, or would do to crowded members. Pure."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from shlex import quote
 
+from overweave.agent.model.homeless import advise_on_homeless, judge_homeless
 from overweave.agent.model.host_health import TOGETHER
-from overweave.agent.model.placement import Placement
+from overweave.agent.model.placement import Placement, keeps_data
 from overweave.agent.model.redundancy import (
     describe_crowding,
     find_crowded_hosts,
@@ -15,16 +16,27 @@ from overweave.agent.model.redundancy import (
     list_group_hosts,
     list_redundant_groups,
 )
-from overweave.core.findings import Finding, warning
+from overweave.core.findings import Finding, error, warning
 from overweave.core.printable import to_safe_line
 from overweave.projects.survey.facts import States, find_placement
 
 
 def list_unheard_hosts(states: States) -> set[str]:
-    """Return the hosts of a project's sets and replicas that are not among those of the ``states``."""
+    """Return the hosts of a project's services that are not among those of the ``states``."""
     placement = find_placement(states)
-    groups = list_redundant_groups(placement)
-    return {host for group in groups for host in list_group_hosts(placement, group)} - states.keys()
+    placed = () if placement["is_down"] else placement["services"].values()
+    return {host for hosts in placed for host in hosts} - states.keys()
+
+
+def find_homeless_services(project: str, states: States, absences: Mapping[str, str]) -> Iterator[Finding]:
+    """Yield an error for each service that runs nowhere. ``absences`` says how each absent host is absent."""
+    placement = find_placement(states)
+    present = [host for host in states if host not in absences]
+    usable = [host for host in present if not states[host].is_drained]
+    for ailment in judge_homeless(project, placement, absences):
+        fix = advise_on_homeless(project, placement, ailment.service, absences, usable)
+        finding = error(ailment.check, to_safe_line(ailment.line, 600), fix=to_safe_line(fix, 2000))
+        yield _attribute_to_services(finding, project, [ailment.service])
 
 
 def warn_of_lost_redundancy(
@@ -78,7 +90,7 @@ def _advise_on_moves(project: str, placement: Placement, source: str, targets: M
         for name in _list_sharing_services(placement, service):
             hosts = [target if host == source else host for host in placement["services"][name]]
             options.append(f"--place {quote(name + '=' + ','.join(hosts))}")
-    has_data = any(name in placement["stateful"] for name in targets)
+    has_data = any(keeps_data(placement, name) for name in targets)
     command = " ".join((f"overweave up -p {quote(project)}", *options, *["--move-data"] * has_data))
     return f"`{command}` parts them; if they are no cluster, say so under `members:` in the inventory"
 

@@ -7,13 +7,15 @@ from collections.abc import Collection, Container, Iterator, Mapping
 from dataclasses import replace
 from shlex import quote
 
-from overweave.agent.model.health import judge_disks, judge_homeless, judge_project, list_unfinished
+from overweave.agent.model.health import judge_disks, judge_project, list_unfinished
+from overweave.agent.model.homeless import CUT_OFF, GONE, SILENT
 from overweave.agent.model.host_health import HELD, NOT_RUNNING, UNFINISHED, UNPINNED, Ailment
 from overweave.agent.model.placement import Placement
 from overweave.agent.model.record_format import advise_on_damage, describe_damage
 from overweave.agent.model.releases import DRAIN, FAIL_OVER, ROLLBACK, UNDRAIN
 from overweave.checks.check.verdict import apply_accept_rules
 from overweave.checks.gather import gather_facts
+from overweave.core.errors import Unreachable
 from overweave.core.findings import Finding, Severity, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
@@ -21,14 +23,20 @@ from overweave.core.protocols import Activity
 from overweave.fleet.interface.lookup import describe_control_plane
 from overweave.fleet.session import Session
 from overweave.projects.hosts.held import advise_on_ending_hold
-from overweave.projects.releases.advice import advise_on_catching_up, advise_on_unfinished
+from overweave.projects.releases.advice import advise_on_unfinished
 from overweave.projects.releases.history import find_history, get_attempt
 from overweave.projects.survey.facts import States, find_differing_replicas, find_placement, survey_fleet
 from overweave.projects.visits.rounds import SiteCheck
 
 from .advice import explain_ailment
+from .behind import judge_skipped_hosts
 from .differences import warn_of_unpinned
-from .redundancy import list_unheard_hosts, warn_of_crowded_hosts, warn_of_lost_redundancy
+from .redundancy import (
+    find_homeless_services,
+    list_unheard_hosts,
+    warn_of_crowded_hosts,
+    warn_of_lost_redundancy,
+)
 
 CHANGE_NAMES = {ROLLBACK: "a rollback", DRAIN: "a drain", UNDRAIN: "the return", FAIL_OVER: "a fail-over"}
 PATIENCE_SECONDS = 40
@@ -101,31 +109,45 @@ def _judge_records(session: Session, name: str, states: States, ignored: Ignored
     if not placement["serial"]:
         return
     yield from _find_unfinished(name, states, ignored)
-    yield from _warn_of_skipped_hosts(name, placement, states)
+    yield from judge_skipped_hosts(name, states)
     for service, hosts in find_differing_replicas(states).items():
         # A host that is behind has its own finding, with the right command.
         if service not in placement["behind"]:
             yield _warn_of_images(name, service, hosts)
-    yield from warn_of_lost_redundancy(name, states, _list_lost_hosts(session, states))
+    absences = _find_absences(session, states)
+    yield from warn_of_lost_redundancy(name, states, absences)
     yield from _warn_of_held(name, placement, states)
     yield from warn_of_crowded_hosts(name, states)
-    lost = [a for a in judge_homeless(name, placement, session.hosts) if (name, a.service) not in ignored]
-    if lost and not session.not_asked and _names_all_members(session):
-        yield from (explain_ailment(ailment, "", states, time.time()) for ailment in lost)
+    yield from find_homeless_services(name, states, _drop_living(session, absences))
 
 
-def judge_redundancy_without(session: Session, cut_off: Collection[str]) -> Iterator[Finding]:
-    """Yield the warnings of lost redundancy, given the hosts that are ``cut_off`` from the others."""
+def judge_losses_without(session: Session, cut_off: Collection[str]) -> Iterator[Finding]:
+    """Yield the warnings of lost redundancy, and the errors for what runs nowhere, given the hosts that are
+    ``cut_off`` from the others."""
     for name, states in survey_fleet(session, with_health=True)[0].items():
-        yield from warn_of_lost_redundancy(name, states, _list_lost_hosts(session, states), cut_off)
+        absences = _find_absences(session, states)
+        yield from warn_of_lost_redundancy(name, states, absences, cut_off)
+        # A project that is all on a cut-off host may well serve its visitors.
+        placed = find_placement(states)["services"].values()
+        is_split = any(host not in cut_off for hosts in placed for host in hosts)
+        lost = _drop_living(session, absences) | dict.fromkeys(cut_off if is_split else (), CUT_OFF)
+        yield from find_homeless_services(name, states, lost)
 
 
-def _list_lost_hosts(session: Session, states: States) -> Collection[str]:
+def _find_absences(session: Session, states: States) -> dict[str, str]:
     """Return the hosts that don't answer, or have left the fleet, but none that the user has left out."""
     if silent := [host for host in session.wanted.names if host not in states]:
-        return silent
+        return dict.fromkeys(silent, SILENT)
     unheard = list_unheard_hosts(states)
-    return unheard if unheard and _names_all_members(session) else ()
+    return dict.fromkeys(unheard if unheard and _names_all_members(session) else (), GONE)
+
+
+def _drop_living(session: Session, absences: Mapping[str, str]) -> dict[str, str]:
+    """Leave out the hosts that are up, and may well serve: we can't log in, or can't read what they run. Each
+    has an error of its own."""
+    errors = session.not_asked.errors if session.not_asked else {}
+    living = {*session.hosts, *(host for host, e in errors.items() if not isinstance(e, Unreachable))}
+    return {host: how for host, how in absences.items() if host not in living}
 
 
 def _find_damage(project: str, states: States) -> Iterator[Finding]:
@@ -156,19 +178,6 @@ def _find_unfinished(project: str, states: States, ignored: Ignored) -> Iterator
             to_safe_line(f"{change} of {', '.join(own)} in project {project} is half done", 500),
             matters="the hosts may run different versions",
             fix=to_safe_line(advise_on_unfinished(project, history, own, states), 1000),
-        )
-
-
-def _warn_of_skipped_hosts(project: str, placement: Placement, states: States) -> Iterator[Finding]:
-    behind = {} if placement["is_down"] else placement["behind"]
-    for host, names in group_by_key((host, name) for name, hosts in behind.items() for host in hosts).items():
-        yield warning(
-            "placement.behind",
-            to_safe_line(
-                f"{host} is behind with {', '.join(names)} of project {project}: an update has skipped it",
-                500,
-            ),
-            fix=f"`{advise_on_catching_up(project, find_history(states))}`, when it answers",
         )
 
 

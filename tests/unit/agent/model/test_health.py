@@ -3,7 +3,7 @@
 import pytest
 
 from overweave.agent.model.comparison import MISSING, NAME, NETWORK, PIN, SURPLUS, Difference
-from overweave.agent.model.health import judge_disks, judge_homeless, judge_project
+from overweave.agent.model.health import judge_disks, judge_project
 from overweave.agent.model.host_health import Disk, HostHealth
 from overweave.agent.model.record_format import make_empty_record
 from overweave.agent.model.vitals import UNKNOWN_CODE, Vitals
@@ -117,12 +117,6 @@ def test_only_a_passing_restart_and_a_loop_with_an_unknown_code_are_doubtful():
     doubtful = [KILLED._replace(state="restarting"), LOOPING._replace(exit_code=UNKNOWN_CODE)]
     certain = [KILLED, SICK, LOOPING, LOOPING._replace(state="restarting")]
     assert [c for c in (*doubtful, *certain) if judge([c])[0].is_doubtful] == doubtful
-
-
-def test_service_is_homeless_once_all_its_hosts_have_left():
-    placement = make_record()["placement"]
-    assert not list(judge_homeless("shop", placement, ["b", "c"]))
-    assert summarize(judge_homeless("shop", placement, ["c"])) == "error missing"
 
 
 @pytest.mark.parametrize(
