@@ -172,6 +172,9 @@ compose:
     members:                  # Corrects which services form a cluster: docs/members.md. Each entry is one set, as in
                               # `members: [[etcd1, etcd2, etcd3], sentinel]`.
       - except: [cache]       # These services are in no set.
+    detours:                  # Corrects who is led away from a replica that fails: docs/addresses.md.
+      clients: [api]          # These services may reach any replica, although they are no proxies.
+      except: [cache]         # No call of these services is led to another replica, and they get no detours.
     visits:                   # Lists up to 50 requests that must pass: docs/visits.md. `false` turns all visits of the
                               # project off, also the automatic ones.
       - url: https://shop.example.com/health  # The port is a published one. The name is sent to it, and never looked

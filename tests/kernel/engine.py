@@ -17,8 +17,8 @@ NETWORK = "overweave"
 
 
 class Container(Namespace):
-    def __init__(self, stack, name, addresses, labels, aliases, network=NETWORK):
-        super().__init__(stack)
+    def __init__(self, stack, name, addresses, labels, aliases, network=NETWORK, program="cat"):
+        super().__init__(stack, program)
         self.network = network
         self.id, self.name, self.labels, self.aliases = os.urandom(32).hex(), name, labels, aliases
         self.address, self.address6 = self.addresses = addresses

@@ -20,19 +20,20 @@ mount -t sysfs none /sys
 cd /proc/sys/net
 echo 0 | tee ipv4/conf/*/rp_filter ipv6/conf/*/accept_dad > /dev/null
 ip link set lo up
+ln -s /bin/cat "/run/$0"
 echo ready
-exec cat
+exec "/run/$0"
 """
 SILENCE_SECONDS, ARRIVAL_SECONDS = 0.15, 15
 """How long to wait for a packet that must not arrive, and for one that must."""
 
 
 class Namespace:
-    """A network namespace with its own /run and /sys."""
+    """A network namespace with its own /run and /sys. Its only process has the name ``program``."""
 
-    def __init__(self, stack: ExitStack):
+    def __init__(self, stack: ExitStack, program="cat"):
         self.stack = stack
-        command = ("unshare", "--net", "--mount", "sh", "-ec", SETUP)
+        command = ("unshare", "--net", "--mount", "sh", "-ec", SETUP, program)
         self.holder = stack.enter_context(
             subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         )

@@ -141,7 +141,7 @@ class Host(Namespace):
         if self.agent:
             self.agent.send_signal(signal.SIGHUP)
 
-    def run(self, name, labels=None, *, aliases=(), addresses=(), health="", segment=None):
+    def run(self, name, labels=None, *, aliases=(), addresses=(), health="", segment=None, program="cat"):
         """Start a container, in the order in which an engine does that."""
         number = next(self.numbers)
         network, bridge, blocks = NETWORK, BRIDGE, self.slices
@@ -151,7 +151,7 @@ class Host(Namespace):
         if segment:
             self.sh(_make_interface_script(bridge, gateways).replace(" add ", " replace "))
         addresses = addresses or tuple(str(block[number]) for block in blocks)
-        container = Container(self.stack, name, addresses, labels or {}, aliases, network)
+        container = Container(self.stack, name, addresses, labels or {}, aliases, network, program)
         container.health, path = health, container.sandbox
         self.connect(container.port, container, "eth0")
         self.sh(

@@ -41,22 +41,22 @@ CLIENT_TO_WEB = [
 
 
 class Shop:
-    """A client on host1, and a replica of web on each host. The client's ``idle`` address leads to the far
+    """A proxy on host1, and a replica of web on each host. The proxy's ``idle`` address leads to the far
     one."""
 
     def __init__(self, fleet):
-        self.fleet, self.client = fleet, fleet.host1.run("client")
+        self.fleet, self.client = fleet, fleet.host1.run("client", program="nginx")
         self.near, self.far = (host.run(f"web-{host.config.number}", WEB) for host in fleet.hosts)
         self.servers = {replica.listen(80): replica for replica in (self.near, self.far)}
         self.idle = str(fleet.host2.slices[0][99])
         self.table = {self.idle: {"address": self.far.address, "expires": False}}
         with self.client.entered():
             write_translations("shop", self.table, 0)
-        self.monitors = {}
+        self.monitors, self.accepted = {}, {}
 
-    def start_monitors(self):
+    def start_monitors(self, **placement):
         record = make_empty_record()
-        record["placement"]["services"] = {"web": ["host1", "host2"]}
+        record["placement"] |= {"services": {"web": ["host1", "host2"]}, **placement}
         leases = {
             replica.address: make_lease(host=host.name, address6=replica.address6, is_idle=False)
             for host, replica in zip(HOSTS, (self.near, self.far), strict=True)
@@ -91,7 +91,7 @@ class Shop:
             sock.close()
             return sock, None
         (server,) = select.select(list(self.servers), [], [], 10)[0]
-        self.client.stack.enter_context(server.accept()[0])
+        self.accepted[sock] = self.client.stack.enter_context(server.accept()[0])
         return sock, self.servers[server]
 
     def await_far_addresses_at(self, replica):
@@ -105,13 +105,18 @@ class Shop:
 
 
 def test_clients_leave_a_sick_replica_and_return_when_it_is_well(fleet):
-    shop = Shop(fleet).start_monitors()
-    shop.set_health("unhealthy")
+    shop = Shop(fleet)
+    app, listed = (fleet.host1.run(n, WEB | {f"{LABEL}service": n}, program=n) for n in ("app", "listed"))
+    shop.start_monitors(detour_clients=["listed"]).set_health("unhealthy")
     shop.await_far_addresses_at(shop.near)
     with shop.client.entered():
         assert read_translations() == {"shop": shop.table}
-    with shop.near.entered():
-        assert read_detours() == {}
+    for container in (shop.near, app):
+        with container.entered():
+            assert read_detours() == {}
+    with listed.entered():
+        wait_for(read_detours, 10, "a detour")
+        assert read_detours()[shop.far.address] == shop.near.address
 
     shop.set_health("healthy")
     shop.await_far_addresses_at(shop.far)
@@ -138,8 +143,21 @@ def test_clients_leave_a_lost_host_but_not_one_whose_monitor_is_firewalled(fleet
     assert replica is shop.far
     assert shop.read_log() == []
 
+    bridge = json.loads(fleet.outsider.sh("ip -json link show host2"))[0]["master"]
     fleet.outsider.sh("ip link set host2 nomaster")
     shop.await_far_addresses_at(shop.near)
+    fleet.outsider.sh(f"ip link set host2 master {bridge}")
+    held.settimeout(15)
+    held.send(b"GET")
+    shop.accepted[held].settimeout(30)
+    assert shop.accepted[held].recv(3) == b"GET"
+
+
+def test_open_connections_to_a_lost_replica_are_reset(fleet):
+    shop = Shop(fleet)
+    held, _ = shop.connect(shop.far.address)
+    with shop.client.entered():
+        write_detours({shop.far.address: shop.near.address}, 60, [shop.far.address])
     held.settimeout(15)
     held.send(b"GET")
     with pytest.raises(ConnectionResetError):

@@ -34,6 +34,15 @@ class ListedMembers:
 
 
 @frozen
+class ListedDetours:
+    """What an entry of the inventory says about detours: the ``clients`` that get them although they are no
+    proxies, and the ``exceptions``, which take no part in any."""
+
+    clients: tuple[str, ...] = ()
+    exceptions: tuple[str, ...] = ()
+
+
+@frozen
 class ComposeSource:
     """The files of one project, and the options with which `docker compose` reads them.
 
@@ -53,6 +62,8 @@ class ComposeSource:
     visits: WantedVisits | None = field(default=None, compare=False)
     """None for a project that the inventory does not list, which keeps what the hosts have recorded."""
     members: ListedMembers | None = field(default=None, compare=False)
+    """None as for ``visits``."""
+    detours: ListedDetours | None = field(default=None, compare=False)
     """None as for ``visits``."""
     is_named_by_user: bool = field(default=False, compare=False)
     """-p, the shell or this run's env file gives the project another name than it would have had."""

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from overweave.core import model
-from overweave.core.compose import ComposeSource, ListedMembers
+from overweave.core.compose import ComposeSource, ListedDetours, ListedMembers
 from overweave.core.errors import InventoryError
 from overweave.core.model import (
     CONSUL,
@@ -119,7 +119,17 @@ def _build_compose_source(project: GivenProject, folder: Path) -> ComposeSource:
         tuple(project.separate_data),
         build_visits(project.visits),
         _build_members(project),
+        _build_detours(project),
     )
+
+
+def _build_detours(project: GivenProject) -> ListedDetours:
+    """Return a project's `detours`. Raises `InventoryError` if they contradict themselves."""
+    given = project.detours
+    if both := sorted({*given.clients} & {*given.except_}):
+        problem = f"names {both[0]} under `clients` and under `except`"
+        raise InventoryError("compose.detours", problem, hint="an exception gets no detours")
+    return ListedDetours(tuple(given.clients), tuple(given.except_))
 
 
 def _build_members(project: GivenProject) -> ListedMembers:

@@ -145,6 +145,13 @@ class GivenNonMembers(Model):
     except_: _Names = Field(alias="except")
 
 
+class GivenDetours(Model):
+    """A project's ``detours``: further clients that get them, and the services that take no part."""
+
+    clients: _Names = []
+    except_: _Names = Field([], alias="except")
+
+
 class GivenProject(Model):
     """An entry of the inventory's ``compose``: a project's files, and the options that Compose gets."""
 
@@ -156,6 +163,7 @@ class GivenProject(Model):
     fleet_socket: _Names | None = None
     separate_data: _Names = []
     members: list[_Names | GivenNonMembers] = []
+    detours: GivenDetours = GivenDetours.model_validate({})
     visits: GivenVisits = []
     place: dict[
         Name,

@@ -42,6 +42,8 @@ def make_endpoint(container, address="", *, started=0, **more):
         image_id="sha256:web",
         routes="",
         reads_routes=False,
+        proxy="",
+        takes_detours=False,
     )
     return endpoint | more
 

@@ -83,6 +83,11 @@ def read_translations() -> dict[str, dict[str, Target]]:
     return found
 
 
+def read_targets() -> dict[str, str]:
+    """Return the address to which `up` has translated each address, in all projects."""
+    return {old: new["address"] for table in read_translations().values() for old, new in table.items()}
+
+
 def read_detours() -> dict[str, str]:
     """Return the target of each address that the monitor has translated."""
     with open_netlink_socket(NETFILTER) as sock:

@@ -69,6 +69,8 @@ class Endpoint(TypedDict):
     - ``holds_for``: the project, if it is a holder.
     - ``image``, ``image_id``: the name of the image from which it was created, and that image's ID.
     - ``routes``: a digest of its labels for proxies. ``reads_routes`` if it is such a proxy.
+    - ``proxy``: the program, if nothing but a proxy runs in a client's namespace. Such a client
+      ``takes_detours``, unless the inventory says otherwise.
     """
 
     container: str
@@ -88,6 +90,8 @@ class Endpoint(TypedDict):
     image_id: str
     routes: str
     reads_routes: bool
+    proxy: str
+    takes_detours: bool
 
 
 class HostNetwork(TypedDict):

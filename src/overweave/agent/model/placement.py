@@ -116,6 +116,8 @@ class Placement(TypedDict):
       and the ``non_members``.
     - ``member_numbers``: by host, for each service with members on several. Those on the hosts in
       ``named_members`` have the names that go with their numbers.
+    - ``detour_clients``, ``detour_exceptions``: what the inventory lists under `detours`.
+    - ``detoured``: the services whose detours a plan has named. Earlier releases named none.
     - ``builders``: the hosts that the user has chosen for builds.
     - ``published``: by service with `build:` and no `pull_policy`, the name of the image that it has taken
       without a build, and a digest of its sources at that time.
@@ -142,6 +144,9 @@ class Placement(TypedDict):
     non_members: list[str]
     member_numbers: dict[str, dict[str, int]]
     named_members: dict[str, list[str]]
+    detour_clients: list[str]
+    detour_exceptions: list[str]
+    detoured: list[str]
     builders: list[str]
     published: dict[str, list[str]]
     is_down: bool

@@ -19,6 +19,7 @@ from overweave.agent.model.placement import STATE_FOLDER
 from overweave.agent.probe.sender import Probe, send_probes
 from overweave.agent.project.addresses.books import read_books
 from overweave.agent.project.base.state import read_records
+from overweave.agent.runtime.detour_clients import ClientJudge
 
 from .detour_writer import DetourWriter, is_client_of
 from .detours import (
@@ -42,6 +43,7 @@ from .replica_reports import Report, fetch_reports
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
+    from overweave.agent.model.placement import Placement
     from overweave.agent.model.probe_messages import ProbeSettings
     from overweave.agent.model.records import Host
     from overweave.agent.runtime.fleet_keys import KeyFiles
@@ -52,10 +54,12 @@ ANSWER_SECONDS = 1.0
 
 
 class Recorded(NamedTuple):
-    """What the host's files say: the replicas, and the services whose change has begun."""
+    """What the host's files say: the replicas, the services whose change has begun, and each project's
+    placement."""
 
-    replicas: Sequence[Replica] = ()
-    unfinished: Sequence[str] = ()
+    replicas: Sequence[Replica]
+    unfinished: Sequence[str]
+    placements: Mapping[str, Placement]
 
 
 def read_recorded() -> Recorded:
@@ -67,6 +71,7 @@ def read_recorded() -> Recorded:
             for r in list_replicas(name, one["placement"], books.get(name, {}))
         ],
         [name_service(name, service) for name, one in records.items() for service in list_unfinished(one)],
+        {name: one["placement"] for name, one in records.items()},
     )
 
 
@@ -79,7 +84,7 @@ class DetourWatch:
         self._port, self._keys = port, keys
         self._containers, self._policy, self._writer = LocalContainers(), DeployedPolicy(), DetourWriter()
         self._stamps: object = None
-        self._recorded = Recorded()
+        self._recorded = Recorded((), (), {})
         self._standings: dict[Replica, Standing] = {}
         self._answering: set[tuple[str, str, str]] = set()
         self._looks_since_sick: dict[Replica, int] = {}
@@ -104,7 +109,13 @@ class DetourWatch:
         replicas = self._select_called_replicas() if self.is_on else []
         signs = self._gather_signs(replicas, own) if replicas else {}
         self._advance_standings({replica: judge_replica(seen) for replica, seen in signs.items()})
-        self._writer.apply(choose_detours(self._standings), self._standings, self._containers.latest)
+        judge = ClientJudge(self._recorded.placements.get)
+        self._writer.apply(
+            choose_detours(self._standings),
+            self._standings,
+            self._containers.latest,
+            lambda client: judge.takes_detours(client.tenants),
+        )
 
     def _advance_standings(self, conditions: Mapping[Replica, str]) -> None:
         now, before = time.monotonic(), self._standings

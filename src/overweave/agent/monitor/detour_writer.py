@@ -7,18 +7,18 @@ import time
 from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.linux.namespaces import enter_namespace
-from overweave.agent.linux.translations import read_translations, write_detours
+from overweave.agent.linux.translations import read_detours, read_targets, write_detours
+from overweave.agent.model.detours import DETOUR_SECONDS
 
-from .detours import SILENT, Replica, Standing, compose_detours
+from .detours import Replica, Standing, compose_detours
 from .state import NOTICE, WARNING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
     from .local_containers import LocalContainer
 
-LIFETIME_SECONDS, RENEW_SECONDS = 30, 10
-"""A detour outlasts a restart of the monitor, but not its end."""
+RENEW_SECONDS = 10
 
 
 class Written(NamedTuple):
@@ -42,20 +42,24 @@ class DetourWriter:
         detours: Mapping[Replica, Replica],
         standings: Mapping[Replica, Standing],
         containers: Iterable[LocalContainer],
+        takes_detours: Callable[[LocalContainer], bool],
     ) -> None:
-        """Give the clients among the containers exactly these detours."""
-        silent = (replica for replica in detours if standings[replica].fault == SILENT)
+        """Give exactly these detours to those of their clients that take any."""
+        silent = (replica for replica in detours if standings[replica].is_lost)
         lost = frozenset(address for one in silent for address in (one.address, one.address6) if address)
         clients = {c.namespace: c for c in containers if c.namespace and not c.is_anchor}
         self._written = {path: written for path, written in self._written.items() if path in clients}
         self._failing &= clients.keys()
+        taken: dict[Replica, Replica] = {}
         for client in clients.values():
             own = [pair for pair in detours.items() if is_client_of(client, pair[0])]
+            own = own if own and takes_detours(client) else []
+            taken.update(own)
             if own or client.namespace in self._written:
-                self._try_writing(client, own, lost)
-        for line in format_detour_changes(self._detours, detours, standings):
+                self._try_writing(client, own, lost if own else frozenset())
+        for line in format_detour_changes(self._detours, taken, standings):
             _log(line)
-        self._detours = detours
+        self._detours = taken
 
     def _try_writing(
         self, client: LocalContainer, detours: list[tuple[Replica, Replica]], lost: frozenset[str]
@@ -72,20 +76,25 @@ class DetourWriter:
             self._failing.add(client.namespace)
 
     def _write(self, path: str, detours: list[tuple[Replica, Replica]], lost: frozenset[str]) -> None:
-        tables = read_translations().values()
-        table = compose_detours(detours, {old: new["address"] for t in tables for old, new in t.items()})
+        # `up` mends the detours that it finds, but may have written between our read and our write.
+        used = None
+        while used != (targets := read_targets()):
+            self._write_table(path, compose_detours(detours, targets), lost)
+            used = targets
+
+    def _write_table(self, path: str, table: dict[str, str], lost: frozenset[str]) -> None:
         last, now = self._written.get(path), time.monotonic()
-        is_same = last is not None and (last.table, last.lost) == (table, lost)
+        is_same = last is not None and (last.table, last.lost) == (table, lost) and read_detours() == table
         if last and is_same and now < last.time + RENEW_SECONDS:
             return
-        write_detours(table, LIFETIME_SECONDS, () if is_same else lost)
+        write_detours(table, DETOUR_SECONDS, () if is_same else lost)
         self._written[path] = Written(table, lost, now)
         if not table:
             del self._written[path]
 
 
 def is_client_of(container: LocalContainer, replica: Replica) -> bool:
-    """Return whether a container is led away from a replica that fails. The replicas themselves are not: a
+    """Return whether a container may call a replica. Its own service does not count: a
     health check may call its own container by name."""
     return replica.network in container.addresses and container.service != replica.service
 

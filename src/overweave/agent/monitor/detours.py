@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from overweave.agent.model.detours import follow_translations, is_interchangeable
 from overweave.agent.model.host_health import name_service
-from overweave.agent.model.members import find_set
+from overweave.agent.model.placement import keeps_data
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -20,8 +21,9 @@ SERVING, SICK, CHANGING = "serves", "is not healthy", "is being changed"
 """What a host reports of a container. It also reports a service as changing while a run replaces it."""
 STOPPED, SILENT, FOREIGN = "does not run", "does not answer", "has lost its address"
 """What else may be concluded of a replica."""
-SILENT_LOOKS = 2
-"""A replica is lost once it has been silent so many times in a row."""
+SILENT_LOOKS, LOST_LOOKS = 2, 12
+"""After a replica has been silent so many times in a row, new connections are led away, and then open ones
+are ended. Those would survive a short cut."""
 UNREPORTED_LOOKS = 3
 """So many times, a sick replica stays so without a report. A busy monitor answers late."""
 HOLD_SECONDS, MAX_HOLD_SECONDS, CALM_SECONDS = 10, 320, 600
@@ -57,8 +59,9 @@ def name_replica(service: str, network: str, address: str) -> str:
 def list_replicas(project: str, placement: Placement, book: Book) -> Iterator[Replica]:
     """Yield the containers of a project that another can stand in for."""
     for service in placement["services"]:
-        is_unique = service in (*placement["stateful"], *placement["jobs"])
-        if placement["is_down"] or is_unique or find_set(placement["members"], service):
+        # The record of an earlier release does not say whether the replicas' data may be mixed.
+        is_unplanned = keeps_data(placement, service) and service not in placement["detoured"]
+        if placement["is_down"] or is_unplanned or not is_interchangeable(placement, service):
             continue
         name = name_service(project, service)
         for network, leases in book.items():
@@ -119,6 +122,11 @@ class Standing(NamedTuple):
     failed: float = float("-inf")
     hold: float = 0
 
+    @property
+    def is_lost(self) -> bool:
+        """Whether its open connections are given up."""
+        return self.silences >= LOST_LOOKS
+
     def advance(self, condition: str, now: float, *, is_hurried: bool = False) -> Standing:
         """Return the standing after another look. While a run changes the hosts, the return ``is_hurried``:
         that run may have stopped the replica, and may stop its stand-in next."""
@@ -168,16 +176,11 @@ def _is_in_service(standing: Standing) -> bool:
 def compose_detours(
     detours: Iterable[tuple[Replica, Replica]], translations: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return a client's detours by address, given the translations that `up` has written there.
-
-    A kernel translates a call only once, and the detours come first. So they also cover the addresses that
-    lead to a failed replica, and end where a call of the stand-in would.
-    """
-    ends = {
-        old: translations.get(new, new)
+    """Return a client's detours by address, given the translations that `up` has written there."""
+    stand_ins = {
+        old: new
         for failed, stand_in in detours
         for old, new in ((failed.address, stand_in.address), (failed.address6, stand_in.address6))
         if old and new
     }
-    reached = {**{address: address for address in ends}, **translations}
-    return {address: ends[end] for address, end in reached.items() if end in ends and ends[end] not in ends}
+    return follow_translations(stand_ins, translations)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import threading
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -12,6 +13,7 @@ from overweave.agent.model.addresses import HOLD_LABEL, OWN_NETWORK_STACKS
 from overweave.agent.model.host_health import name_service
 from overweave.agent.model.labels import ANCHOR_PREFIX, PROBE_LABEL
 from overweave.agent.project.base.state import get_label, get_name, is_of_service
+from overweave.agent.runtime.detour_clients import Tenant, describe_tenant, group_by_namespace
 from overweave.agent.runtime.engine import EngineClient, EngineError
 from overweave.agent.runtime.serving import Withdrawals
 
@@ -29,7 +31,8 @@ SETTLE_SECONDS, REFRESH_SECONDS = 5, 60
 
 
 class LocalContainer(NamedTuple):
-    """A running container. ``service`` is as by `name_service`, or "". ``addresses`` are by network."""
+    """A running container. ``service`` is as by `name_service`, or "". ``addresses`` are by network. The
+    ``tenants`` of its namespace include itself."""
 
     id: str
     name: str
@@ -39,6 +42,7 @@ class LocalContainer(NamedTuple):
     is_starting: bool
     pid: int
     namespace: str
+    tenants: tuple[Tenant, ...]
 
     @property
     def is_anchor(self) -> bool:
@@ -88,8 +92,18 @@ class LocalContainers:
         if self._listed < self._last_event + SETTLE_SECONDS or now > self._listed + REFRESH_SECONDS:
             entries = self._engine.get("/containers/json")
             keys = {*map(_identify_run, entries)}
-            self._processes = {key: found for key, found in self._processes.items() if key in keys}
-            self.latest = [self._describe(entry) for entry in reversed(entries) if _is_lasting(entry)]
+            # A container in another's namespace has no endpoint by which its restart would show.
+            self._processes = {
+                key: found
+                for key, found in self._processes.items()
+                if key in keys and os.path.exists(f"/proc/{found[0]}")
+            }
+            groups = group_by_namespace(entries)
+            self.latest = [
+                self._describe(entry, groups.get(entry["Id"], []))
+                for entry in reversed(entries)
+                if _is_lasting(entry)
+            ]
             self._listed = now
         self._withdrawals.refresh()
 
@@ -110,10 +124,8 @@ class LocalContainers:
         self._events = None
         return True
 
-    def _describe(self, entry: Any) -> LocalContainer:
-        key, status = _identify_run(entry), entry["Status"]
-        if key not in self._processes:
-            self._processes[key] = self._find_process(entry["Id"])
+    def _describe(self, entry: Any, tenants: list[Any]) -> LocalContainer:
+        status = entry["Status"]
         service = name_service(get_label(entry, "project"), get_label(entry, "service"))
         endpoints = entry["NetworkSettings"]["Networks"] or {}
         return LocalContainer(
@@ -123,8 +135,14 @@ class LocalContainers:
             {name: endpoint["IPAddress"] for name, endpoint in endpoints.items() if endpoint["IPAddress"]},
             status.startswith("Up") and not status.endswith(("(unhealthy)", "starting)", "(Paused)")),
             status.endswith("starting)"),
-            *self._processes[key],
+            *self._recall_process(entry),
+            tuple(describe_tenant(tenant, self._recall_process(tenant)[0]) for tenant in tenants),
         )
+
+    def _recall_process(self, entry: Any) -> tuple[int, str]:
+        if (key := _identify_run(entry)) not in self._processes:
+            self._processes[key] = self._find_process(entry["Id"])
+        return self._processes[key]
 
     def _find_process(self, container_id: str) -> tuple[int, str]:
         """Return a container's process, and the namespace whose rules its packets pass; "" if none."""

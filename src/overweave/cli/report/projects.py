@@ -191,6 +191,7 @@ def _render_notes(project: ProjectPlan, *, explains: bool = False) -> list[Rende
         lines += _render_reasons(project) if explains else ()
     if project.changes or explains:
         lines += _render_sets(project)
+        lines += _render_detours(project)
     lines += _render_adoption(project)
     lines += _render_strategies(project)
     if moved := project.images.moved_tags:
@@ -209,6 +210,15 @@ def _render_sets(project: ProjectPlan) -> Iterator[RenderableType]:
         hosts = {name: summarize_hosts(project.hosts.get(name, ()), MAX_HOSTS_LENGTH) for name in services}
         members = "; ".join(f"{name} on {own}" if own else name for name, own in hosts.items())
         yield _render_list(f"members of one cluster in {project.name}: {members}")
+
+
+def _render_detours(project: ProjectPlan) -> Iterator[RenderableType]:
+    services, clients = project.detours
+    if services:
+        named = join_first_items([f"{name} ({why})" for name, why in clients.items()], MAX_SERVICE_NAMES)
+        others = "containers that run only a proxy; the inventory's `detours:` adds other clients"
+        failed = join_first_items(services, MAX_SERVICE_NAMES)
+        yield _render_list(f"detours around a failed replica of {failed}: for {named or others}")
 
 
 def render_outcomes(outcomes: Mapping[str, Outcomes], tense: str = "") -> Iterator[RenderableType]:
@@ -272,6 +282,7 @@ def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
                 for name, place in project.places.items()
             },
             "members": project.members,
+            "detours": project.detours._asdict(),
             "empty_hosts": project.empty_hosts.hosts,
             "moved_tags": project.images.moved_tags,
             "updates": {

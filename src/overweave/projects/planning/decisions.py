@@ -40,7 +40,8 @@ from .intent import Intent
 class Surroundings:
     """What a project meets on the hosts. ``neighbours`` are the run's other projects, and ``addresses`` those
     by which the user reaches the hosts. ``written`` has a file that a service has written into its container,
-    for those that `--spread` would otherwise move."""
+    for those that `--spread` would otherwise move. The fleet ``has_detours`` unless the user has declined
+    them."""
 
     compose: Mapping[str, HostCompose] = field(default_factory=dict)
     archives: Images = field(default_factory=Images)
@@ -49,6 +50,7 @@ class Surroundings:
     outlook: Outlook = field(default_factory=Outlook)
     addresses: Mapping[str, str] = field(default_factory=dict)
     written: Mapping[str, str] = field(default_factory=dict)
+    has_detours: bool = True
 
     def can_build(self, host: str, builds: Iterable[Build]) -> bool:
         return host not in self.compose or not self.compose[host].find_builder_problem(builds)

@@ -20,6 +20,7 @@ from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.facts import States
 from overweave.remote.steps import Plan, make_plan
 
+from .detours import NO_DETOURS, Detours
 from .members import SetChange
 from .outcomes import (
     HostFiles,
@@ -93,6 +94,7 @@ class ProjectPlan:
     lost_hosts: Collection[str]
     outcomes: Outcomes
     adoption: Adoption | None = field(default=None, repr=False)
+    detours: Detours = NO_DETOURS
     is_spread: bool = False
     empty_hosts: EmptyHosts = field(default_factory=EmptyHosts)
     members: Sets = ()

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from overweave.agent.model.members import find_set
 from overweave.core.model import Fleet, Monitor
-from overweave.projects.reading.model import JOB_CONDITION
 
 from .model import ProjectPlan
 
@@ -15,7 +13,7 @@ from .model import ProjectPlan
 def add_optional_monitor(fleet: Fleet, projects: Sequence[ProjectPlan]) -> Fleet:
     """Return the fleet with monitors if a replica can stand in for another, unless the user has said whether
     to have any, or a service publishes one of their ports."""
-    if fleet.monitor or not any(map(_has_interchangeable_replicas, projects)):
+    if fleet.monitor or not any(project.detours.services for project in projects):
         return fleet
     monitor = Monitor(is_optional=True)
     services = (service for project in projects for service in project.bundle.services.values())
@@ -26,14 +24,3 @@ def add_optional_monitor(fleet: Fleet, projects: Sequence[ProjectPlan]) -> Fleet
         for number in (monitor.port, monitor.peer_port)
     )
     return fleet if is_port_taken else replace(fleet, monitor=monitor)
-
-
-def _has_interchangeable_replicas(project: ProjectPlan) -> bool:
-    bundle = project.bundle
-    stateful = {name for found in bundle.storage.values() if found.is_writable for name in found.services}
-    excluded = stateful | bundle.find_awaited(JOB_CONDITION)
-    return any(
-        len(project.hosts[name]) * service.replicas > 1
-        for name, service in bundle.services.items()
-        if not (name in excluded or service.is_in_host_network or find_set(project.members, name))
-    )

@@ -25,6 +25,7 @@ from overweave.remote.steps import Stage, Step, make_plan
 
 from .addresses import AddressPlanner
 from .decisions import Decisions
+from .detours import foresee_detours
 from .differences import describe_differences, find_broken_expectations
 from .files import FileChanges, FilePlanner
 from .http_proxies import find_proxied_calls
@@ -118,6 +119,7 @@ class _ProjectPlanner:
             is_joint=self.convoy.is_joint,
             adoption=self.adoption,
             members=decided.members,
+            detours=foresee_detours(decided, placement),
             sets=self._sets,
             in_turns={name for name in strategies if self._updates.stops_in_turns(name)},
             endangered={*list_vacated(decided), *filter(self._may_be_replaced, touched)},

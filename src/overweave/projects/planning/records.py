@@ -32,6 +32,7 @@ from overweave.projects.visits.settings import make_visit_settings
 from overweave.remote.steps import Stage
 
 from .decisions import Decisions
+from .detours import choose_listed_detours, list_detoured
 from .member_names import MemberNames
 
 
@@ -57,6 +58,7 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         for name, found in (*hosts.items(), *sorted(orphans.items()))
     }
     names = MemberNames(decided)
+    detours = choose_listed_detours(decided)
     placement = Placement(
         serial=last["serial"],
         written=last["written"] or intent.time,
@@ -73,6 +75,9 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         listed_members=[[*services] for services in decided.listed_members.sets],
         non_members=[*decided.listed_members.exceptions],
         divided=sorted({*bundle.divided, *(orphans.keys() & last["divided"])}),
+        detour_clients=sorted(detours.clients),
+        detour_exceptions=sorted(detours.exceptions),
+        detoured=last["detoured"],
         builders=intent.list_builders(last),
         published=decided.images.published,
         member_numbers=names.numbers,
@@ -90,6 +95,7 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         ],
         visits=make_visit_settings(bundle, states, placed, None if intent.target else bundle.visits),
     )
+    placement["detoured"] = list_detoured(bundle, placement)
     if any(state.record["placement"] != placement for state in states.values()):
         placement |= {"serial": placement["serial"] + 1, "written": intent.time}
     return placement

@@ -9,6 +9,7 @@ from overweave.agent.monitor.detours import (
     CHANGING,
     FOREIGN,
     HOLD_SECONDS,
+    LOST_LOOKS,
     MAX_HOLD_SECONDS,
     SERVING,
     SICK,
@@ -37,13 +38,16 @@ KEY, NONCE = b"k" * 32, b"0123"
         ({}, {}, ["a", "b"]),
         ({}, {"is_idle": True}, []),
         ({}, {"service": "db"}, []),
-        ({"stateful": ["web"]}, {}, []),
+        ({"stateful": ["web"], "detoured": ["web"]}, {}, ["a", "b"]),
+        pytest.param({"stateful": ["web"]}, {}, [], id="data in the record of an earlier release"),
+        ({"detour_exceptions": ["web"]}, {}, []),
+        ({"members": [["db"]], "network_owners": {"db": "web"}}, {}, []),
         ({"jobs": ["web"]}, {}, []),
         ({"members": [["web"]]}, {}, []),
         ({"is_down": True}, {}, []),
     ],
 )
-def test_only_several_containers_of_a_service_without_data_are_replicas(placed, second, expected):
+def test_only_several_containers_of_a_service_without_members_are_replicas(placed, second, expected):
     placement = make_empty_record()["placement"] | {"services": {"web": ["a"], "db": ["a"]}} | placed
     book = {"net": {"a": make_lease(is_idle=False), "b": make_lease(is_idle=False) | second}}
     assert [replica.address for replica in list_replicas("shop", placement, book)] == expected
@@ -92,6 +96,13 @@ def test_clients_leave_at_once_and_return_after_a_wait(looks, faults):
         standing = standing.advance(conditions[look], 3 * number)
         seen += "x" if standing.fault else "."
     assert seen == faults
+
+
+def test_open_connections_are_given_up_only_after_a_long_silence():
+    standing, seen = WELL, []
+    for look, condition in enumerate([*[SILENT] * 4, SERVING, *[SILENT] * LOST_LOOKS]):
+        seen.append((standing := standing.advance(condition, 3 * look)).is_lost)
+    assert seen == [*[False] * (4 + LOST_LOOKS), True]
 
 
 def test_replica_that_a_run_has_stopped_gets_its_clients_back_at_once():

@@ -53,7 +53,8 @@ def list_findings(facts):
         ("web: {image: x, scale: 2}", "a", "", True),
         ("web: {image: x}", "a", "", False),
         ("web: {image: x}", "ab", "monitor: false", False),
-        ("web: {image: x, volumes: ['d:/d']}", "ab", "", False),
+        ("web: {image: x, volumes: ['d:/d'], scale: 2}", "a", "", True),
+        ("web: {image: x, volumes: ['d:/d'], command: $$OVERWEAVE_MEMBER}", "ab", "", False),
         ("web: {image: x, network_mode: host}", "ab", "", False),
         ("web: {image: x, ports: ['9700-9800:9700-9800']}", "ab", "", False),
         (

@@ -8,11 +8,19 @@ from __future__ import annotations
 import contextlib
 import os
 import time
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.linux.conntrack import ConntrackEntry, delete_stale_connections
 from overweave.agent.linux.namespaces import enter_namespace
-from overweave.agent.linux.translations import read_translations, read_used_detours, write_translations
+from overweave.agent.linux.translations import (
+    read_detours,
+    read_targets,
+    read_translations,
+    read_used_detours,
+    write_detours,
+    write_translations,
+)
 from overweave.agent.model.addresses import (
     HOLD_LABEL,
     OWN_NETWORK_STACKS,
@@ -28,6 +36,7 @@ from overweave.agent.model.addresses import (
     locate_book,
     read_network,
 )
+from overweave.agent.model.detours import DETOUR_SECONDS, follow_translations
 from overweave.agent.model.pins import ANCHOR_LABEL, get_asked_address, list_endpoints
 from overweave.agent.model.record_format import locate_record
 from overweave.agent.project.base.frames import NOTE, send_frame
@@ -38,9 +47,11 @@ from overweave.agent.project.base.state import (
     get_name,
     is_of_service,
     parse_time,
+    read_record,
     read_records,
     read_saved_endpoints,
 )
+from overweave.agent.runtime.detour_clients import ClientJudge, Tenant, describe_tenant, group_by_namespace
 from overweave.agent.runtime.engine import EngineError
 from overweave.agent.runtime.proxies import digest_routes, has_fleet_socket, is_traefik
 from overweave.agent.runtime.serving import Withdrawals
@@ -50,6 +61,8 @@ from .holders import remove_holders
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
+
+    from overweave.agent.model.placement import Placement
 
 
 def list_addressed_projects(entries: Iterable[Any]) -> list[str]:
@@ -78,6 +91,12 @@ class _Containers:
         self._details: dict[str, Any] = {}
         self.entries = project.engine.get("/containers/json?all=1")
         self._withdrawals.refresh()
+        self._namespaces = group_by_namespace([e for e in self.entries if e["State"] not in STOPPED])
+        self._judge = ClientJudge(lru_cache(maxsize=None)(_read_placement))
+
+    def _list_tenants(self, container_id: str) -> list[Tenant]:
+        inspected = ((entry, self.inspect(entry["Id"])) for entry in self._namespaces.get(container_id, ()))
+        return [describe_tenant(entry, details["State"]["Pid"]) for entry, details in inspected if details]
 
     def inspect(self, container_id: str) -> Any:
         """Return a container's details; None if it is gone, or being removed."""
@@ -122,6 +141,7 @@ class _Containers:
         assigned = endpoint if entry["State"] in ("running", "paused") else {}
         is_own = ANCHOR_LABEL in labels or HOLD_LABEL in labels
         details = self.inspect(entry["Id"]) if assigned and not is_own else None
+        tenants = self._list_tenants(entry["Id"]) if details else []
         is_asked = bool(asked.get("IPv4Address"))
         if is_asked and is_overlay and details:
             saved = read_saved_endpoints(details)
@@ -146,7 +166,16 @@ class _Containers:
             image_id=entry["ImageID"],
             routes=digest_routes(entry),
             reads_routes=is_traefik(entry) or has_fleet_socket(entry),
+            proxy=self._judge.find_proxy(tenants),
+            takes_detours=self._judge.takes_detours(tenants),
         )
+
+
+def _read_placement(project: str) -> Placement | None:
+    with contextlib.suppress(ValueError):
+        if record := read_record(project):
+            return record["placement"]
+    return None
 
 
 def survey_addresses(project: HostProject, networks: Collection[str] = ()) -> AddressSurvey:
@@ -209,9 +238,10 @@ def _write_table(
 ) -> None:
     try:
         with containers.enter(container_id):
-            former = read_translations().get(project, {}) if of_members else {}
+            former = read_translations().get(project, {})
             write_translations(project, table, seconds)
             _cut_connections({a for a in former if a in of_members and former[a] != table.get(a)})
+            _mend_detours(former)
     except OSError as e:
         if table and os.path.exists(
             f"/proc/{containers.inspect(container_id)['State']['Pid'] or '-'}/ns/net"
@@ -220,6 +250,15 @@ def _write_table(
             send_frame(
                 NOTE, f"warning: {name} can't translate addresses ({e.strerror}): it may need a restart"
             )
+
+
+def _mend_detours(former: Collection[str]) -> None:
+    """Let the monitor's detours follow the new translations, since it may be frozen or dead. Those of the
+    ``former`` translations' addresses only derive from the others."""
+    if present := read_detours():
+        stand_ins = {old: new for old, new in present.items() if old not in former}
+        if (wanted := follow_translations(stand_ins, read_targets())) != present:
+            write_detours(wanted, DETOUR_SECONDS)
 
 
 def _cut_connections(addresses: Collection[str]) -> None:
