@@ -18,7 +18,7 @@ from overweave.lab.spec import cache_root
 RSYNC_VERSIONS = tuple(rsync_builds.SUITES)
 
 
-def unpack_programs(*packages: str) -> Path:
+def unpack_programs(*packages: str, below: str = "usr/bin") -> Path:
     """Return the folder with the packages' programs. The first call downloads them."""
     cache = cache_root() if os.geteuid() == 0 else Path(__file__).parents[1] / "build"
     folder = cache / packages[0]
@@ -31,7 +31,7 @@ def unpack_programs(*packages: str) -> Path:
                 script = f"{download} || {{ apt-get update -qq; {download}; }}; {unpack}"
                 if subprocess.run(("sh", "-ec", script), cwd=work).returncode:
                     skip_for_lack_of(f"package lists from which apt can download {packages[0]}")
-                Path(work, "root/usr/bin").rename(folder)
+                Path(work, "root", below).rename(folder)
     return folder
 
 

@@ -6,7 +6,7 @@ import time
 from typing import TYPE_CHECKING
 
 from .host_health import CERTIFICATE, UNANSWERED, UNEXPECTED, Ailment
-from .visits import HUNG_UP, TLS_FAILURE, Visit
+from .visits import Visit
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -37,6 +37,9 @@ def _find_visit_problems(
         if mismatch := visit.describe_mismatch():
             yield UNEXPECTED, True, f"fails a listed visit: {url} {mismatch}"
         yield from _judge_certificate(visit, url, now)
+    elif visit.answer.wants_name:
+        if not visit.proxy:
+            yield UNANSWERED, False, f"turns away a visit without a name: {url} {visit.describe_answer()}"
     elif not (visit.is_answered or _is_silence_harmless(visit, visits)):
         state = "no longer serves visitors" if visit.has_answered else "has not served a visitor yet"
         yield UNANSWERED, visit.has_answered, f"{state}: {url} {visit.describe_answer()}"
@@ -44,14 +47,9 @@ def _find_visit_problems(
 
 def _is_silence_harmless(visit: Visit, visits: Sequence[Visit]) -> bool:
     """Return whether the other visits to a container explain why one has no good answer. A server need not
-    answer without a name, nor for each name on each port."""
+    answer for each name on each port."""
     good = [other for other in visits if other.is_answered and other.container == visit.container]
     schemes = {other.scheme for other in good if (other.name, other.path) == (visit.name, visit.path)}
-    # The inventory says how visitors call this port. Another path says nothing about a page that fails.
-    named = [other for other in good if other.is_listed and other.name and other.port == visit.port]
-    is_turned_away = visit.answer.problem.startswith((HUNG_UP, TLS_FAILURE))
-    if not visit.name and any(o.path == visit.path or is_turned_away for o in named):
-        return True
     if visit.has_answered:
         # The route has been taken off plain HTTP.
         return visit.is_unrouted and visit.scheme == "http" and "https" in schemes

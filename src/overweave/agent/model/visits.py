@@ -13,6 +13,10 @@ SCHEMES = tuple(DEFAULT_PORTS)
 YOUNG_SECONDS = 30.0
 """A container may still be starting for so long, whoever has started it."""
 HUNG_UP, TLS_FAILURE = "closes the connection without an answer", "fails in TLS"
+REFUSED, UNREACHABLE = "refuses the connection", "can't be reached"
+WRONG_NAME_STATUSES = (400, 421)
+LIMIT_STATUSES = (429, 503)
+"""Those of a limit on the rate of requests. 503 is nginx's."""
 
 
 class ListedVisit(NamedTuple):
@@ -76,6 +80,10 @@ class Answer(NamedTuple):
     - ``expiry``: the end of the certificate, in seconds since the epoch; 0 if that is unknown.
     - ``lifetime``: its length in seconds; 0 if it is self-signed, so that nothing is likely to renew it.
     - ``lacks_name``: the certificate is for other names than the one that was asked for.
+    - ``server``: the program that the response names, in lower case.
+    - ``is_blank``: it is the empty 200 with which Caddy answers for a site that it lacks.
+    - ``wants_name``: the visit had no name, and the server has turned it away on purpose.
+    - ``needs_proxy_line``: the server has answered only after a header of the PROXY protocol.
     """
 
     status: int = 0
@@ -84,6 +92,10 @@ class Answer(NamedTuple):
     expiry: float = 0
     lifetime: float = 0
     lacks_name: bool = False
+    server: str = ""
+    is_blank: bool = False
+    wants_name: bool = False
+    needs_proxy_line: bool = False
 
 
 class Visit(NamedTuple):
@@ -96,6 +108,9 @@ class Visit(NamedTuple):
     - ``statuses``, ``text``: what a listed visit expects.
     - ``has_answered``: it has had a good answer before this one.
     - ``host_address``: how the user calls its host, which only the tool knows.
+    - ``namespace``: the path of the container's network namespace; "" if it can't be called there.
+    - ``caller``: "" for a request to the host's port. Else it comes from this loopback address of the
+      container itself, so that the server takes it for another visitor's.
     """
 
     project: str
@@ -114,6 +129,8 @@ class Visit(NamedTuple):
     text: str = ""
     has_answered: bool = False
     host_address: str = ""
+    namespace: str = ""
+    caller: str = ""
     answer: Answer = Answer()
 
     @classmethod
@@ -133,7 +150,18 @@ class Visit(NamedTuple):
     def is_unrouted(self) -> bool:
         """Whether the proxy has answered that it knows no such route. Traefik does that for a service that it
         does not see, or that is not healthy."""
-        return self.is_routed and self.answer.status == 404 and self.answer.has_text
+        return self.answer.is_blank or (self.is_routed and self.answer.status == 404 and self.answer.has_text)
+
+    @property
+    def is_misdirected(self) -> bool:
+        """Whether nobody has listed it, and the server does not take its name. A repetition tells no more,
+        and Django mails each to its admins."""
+        return not self.is_listed and (self.answer.wants_name or self.answer.status in WRONG_NAME_STATUSES)
+
+    @property
+    def may_be_limited(self) -> bool:
+        """Whether it has failed as it would by a limit on the rate of requests."""
+        return self.answer.status in LIMIT_STATUSES and not self.is_passed
 
     @property
     def is_answered(self) -> bool:
@@ -144,6 +172,11 @@ class Visit(NamedTuple):
     def is_passed(self) -> bool:
         """Whether it has the expected answer or, if it is not listed, a good one."""
         return not self.describe_mismatch() if self.is_listed else self.is_answered
+
+    @property
+    def has_expected_status(self) -> bool:
+        status = self.answer.status
+        return status in self.statuses if self.statuses else 0 < status < (400 if self.is_listed else 500)
 
     @property
     def is_local(self) -> bool:
@@ -161,6 +194,8 @@ class Visit(NamedTuple):
 
     def describe_answer(self) -> str:
         """Return the answer as a predicate for the URL."""
+        if self.answer.is_blank:
+            return "answers with an empty page, as Caddy does if it has no such site"
         if self.is_unrouted:
             return "answers 404, as the proxy does if it has no such route"
         return f"answers {self.answer.status}" if self.answer.status else self.answer.problem
@@ -168,7 +203,9 @@ class Visit(NamedTuple):
     def describe_mismatch(self) -> str:
         """Return how the answer to a listed visit differs from the expected one; "" if it does not."""
         status = self.answer.status
-        if not (status in self.statuses if self.statuses else 0 < status < 400):
+        if self.answer.is_blank:
+            return self.describe_answer()
+        if not self.has_expected_status:
             expected = " or ".join(map(str, self.statuses))
             return self.describe_answer() + (f", and not {expected}" if status and expected else "")
         if self.text and not self.answer.has_text:
@@ -190,6 +227,8 @@ class VisitOrder(TypedDict, total=False):
     - ``settings``: by project, in place of the recorded ones.
     - ``is_patient``: a site that has never answered gets as much time as the others.
     - ``samples_replicas``: repeat those that pass, if their project has replicas. One may be bad.
+    - ``replicas``: by project, the most containers that a service has, if the tool knows better.
+    - ``only``: no other sites than these.
     """
 
     projects: list[str]
@@ -198,3 +237,5 @@ class VisitOrder(TypedDict, total=False):
     settings: dict[str, VisitSettings]
     is_patient: bool
     samples_replicas: bool
+    replicas: dict[str, int]
+    only: list[list[Any]]

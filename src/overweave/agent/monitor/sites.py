@@ -35,12 +35,12 @@ def shorten_url(url: str) -> str:
 def list_site_figures(visits: Iterable[Visit], host: str, failed_urls: Container[str]) -> list[SiteFigure]:
     """Return a figure for each of a host's URLs that passes, or is among the shortened ``failed_urls``.
 
-    That leaves out those which have never answered, or whose failure is excused or accepted.
+    That leaves out those which have never answered or are not repeated, and excused or accepted failures.
     """
     figures: dict[tuple[str, str], SiteFigure] = {}
     for visit in sorted(visits, key=lambda visit: not visit.is_listed):
         url = shorten_url(visit.format_url(host))
-        if visit.is_passed or url in failed_urls:
+        if (visit.is_passed and not visit.is_misdirected) or url in failed_urls:
             expiry = visit.answer.expiry if visit.is_listed else 0.0
             figure = SiteFigure(visit.project, url, url not in failed_urls, expiry)
             figures.setdefault((visit.project, url), figure)

@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 
 REPEAT_SECONDS, SILENT_REPEAT_SECONDS = 8, 60
 """The least time between two turns of a visit, and of one that has never had an answer."""
+MISDIRECTED_REPEAT_SECONDS = 86400
+"""The same for one whose name the server does not take."""
 MAX_TURNS = 16
 """So many visits have their turn at a time."""
 FIRST_ANSWER_SECONDS = 0.3
@@ -36,6 +38,8 @@ class VisitTrack:
 
     def _take_turn(self, visit: Visit, repeater: VisitRepeater) -> None:
         self.standing = repeater.take_turn(visit, self.standing)
+        if self.standing.visit.is_misdirected:
+            self.due = repeater.clock() + MISDIRECTED_REPEAT_SECONDS
 
 
 class VisitWatch:

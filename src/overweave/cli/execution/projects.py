@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from overweave.core.compose import ComposeSource
+from overweave.core.compose import ComposeSource, WantedVisits
 from overweave.core.errors import UsageError
 from overweave.core.model import Fleet
 from overweave.core.printable import to_safe_line
@@ -253,8 +253,11 @@ def _apply_options(naming: Naming, name: str, selection: Selection) -> ComposeSo
     source, is_renamed = naming.source, name not in ("", naming.usual)
     # $COMPOSE_ENV_FILES is only a default, as in Compose.
     keeps_env_files = not selection.env_files and not is_renamed and source.env_files
+    # The listed URLs are those of the entry's own project.
+    visits = WantedVisits(is_off=source.visits.is_off) if is_renamed and source.visits else source.visits
     return replace(
         source,
+        visits=visits,
         project=name or source.project,
         env_files=source.env_files if keeps_env_files else naming.env_files or source.env_files,
         profiles=tuple(split_comma_list(*selection.profiles or ())) or source.profiles,

@@ -124,6 +124,8 @@ def _iter_next_steps(trouble: Trouble, projects: Mapping[str, States]) -> Iterat
         # If docker-proxy has died, the port is gone for the host itself and for IPv6, and no log says so.
         if visit.answer.problem.startswith("refuses"):
             yield f"`docker restart {shlex.quote(visit.container)}` there opens the port anew"
+    elif visit.answer.wants_name:
+        yield "list its name under `visits:` in the inventory"
     elif not (visit.has_answered or visit.name):
         yield (
             "if it wants a host name, list that under `visits:` in the inventory; if it speaks no HTTP, give "

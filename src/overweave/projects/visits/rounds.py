@@ -175,7 +175,7 @@ class SiteCheck:
             for visit in own:
                 is_new = visit.project in changed and not (visit.is_listed or self.find_earlier(visit))
                 is_silent = (visit.container, visit.name, visit.path) not in served
-                if is_new and is_silent and (visit.is_routed or not visit.proxy):
+                if is_new and is_silent and not visit.is_misdirected and (visit.is_routed or not visit.proxy):
                     yield min(FIRST_SECONDS, self.seconds), host, visit
 
     def _find_start_seconds(self, project: str) -> float:

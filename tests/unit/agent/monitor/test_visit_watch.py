@@ -23,11 +23,12 @@ from overweave.agent.project.visits.request import VISIT_SECONDS
 
 KNOWN = Visit("shop", "web", "shop-web-4", "id", "0.0.0.0", 8080, 80, "http", has_answered=True)
 GOOD, BAD = (KNOWN._replace(answer=Answer(status)) for status in (200, 502))
-STATUSES = {"o": 200, "x": 502, "h": 0}
+STATUSES = {"o": 200, "x": 502, "h": 0, "l": 503, "n": 400}
 
 
 class Site:
-    """Answers well (o), badly (x) or not in time (h), as its script says. The last answer repeats."""
+    """Answers well (o), badly (x), not in time (h), like a limit (l) or that it wants a name (n), as its
+    script says. The last answer repeats."""
 
     def __init__(self, script):
         self.now, self.requests, self.is_locked = 0.0, 0, False
@@ -71,6 +72,8 @@ def run_round(watch, site, visits=(KNOWN,)):
         (GOOD, "x", False, 6),
         (GOOD, "h", False, 2),
         (GOOD, "xo" * 9, False, 7),
+        (GOOD, "l", False, 4),
+        (GOOD, "lololo", True, 5 + MIN_PASSES),
         (BAD, "x", False, 1),
         (BAD, "ox" * 9, False, 2),
         (BAD, "o", True, MIN_PASSES),
@@ -86,7 +89,7 @@ def test_only_lasting_or_frequent_failures_make_a_site_fail(before, script, pass
     ("script", "passes"), [("o", True), ("ooox" + "o" * 8, True), ("ox" * 9, False), ("x", False)]
 )
 def test_samples_find_a_bad_replica_and_forgive_a_limit_on_the_rate(script, passes):
-    assert Site(script).repeater.sample_replicas(GOOD).is_passed == passes
+    assert Site(script).repeater.sample_replicas(GOOD, 2).is_passed == passes
 
 
 def test_failure_of_a_container_that_has_just_started_does_not_count_yet():
@@ -103,6 +106,14 @@ def test_port_that_has_never_answered_gets_a_request_a_minute():
     for _ in range(600 // REPEAT_SECONDS):
         assert run_round(watch, site, [KNOWN._replace(has_answered=False)]) == [502]
     assert site.requests <= 11
+
+
+def test_server_that_does_not_take_the_name_is_not_asked_again():
+    site = Site("n")
+    watch = VisitWatch(site.repeater)
+    for _ in range(100):
+        assert run_round(watch, site) == [400]
+    assert site.requests == 1
 
 
 def test_slow_start_is_no_error_once_a_task_has_seen_the_site_answer():

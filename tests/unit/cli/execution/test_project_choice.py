@@ -247,3 +247,10 @@ def test_named_projects_may_lose_their_data(typed, monkeypatch):
     selection, fleet = parse_selection(typed, monkeypatch), write_inventory(f"{NOTES}, proxy")
     selection.require_names(fleet, "--volumes")
     assert selection.list_names(fleet)[0] == "notes"
+
+
+@pytest.mark.parametrize(("name", "count"), [("", 1), ("notes", 1), ("staging", 0)])
+def test_listed_visits_are_only_for_the_project_of_their_entry(name, count):
+    fleet = write_inventory("{file: compose.yaml, project: notes, visits: ['https://notes.test/']}")
+    (source,) = choose_sources(fleet, Selection([], name, []))
+    assert len(source.visits.listed) == count

@@ -39,7 +39,10 @@ class VisitChooser(NamedTuple):
         """Return the visits to one container, for whichever project they are."""
         own = [] if self._get_settings(entrance.project)["is_off"] else [*self._iter_own_visits(entrance)]
         listed = [*self._iter_listed_visits(entrance)]
-        return [*listed, *map(self._add_memory, own), *self._iter_routed_visits(entrance, own)]
+        routed = [*self._iter_routed_visits(entrance, own)]
+        named = [visit for visit in (*listed, *routed) if visit.name]
+        kept = filter(None, (_give_name(visit, named) for visit in own))
+        return [*listed, *map(self._add_memory, kept), *routed]
 
     def _get_settings(self, project: str) -> VisitSettings:
         return self.settings.get(project) or make_empty_settings()
@@ -101,8 +104,19 @@ class VisitChooser(NamedTuple):
         return max(routes, default=(0, entrance.service if entrance.project == project else ""))[1]
 
 
+def _give_name(visit: Visit, named: Sequence[Visit]) -> Visit | None:
+    """Return the visit of a port's front page under a name by which visitors call its container, if one is
+    known; None if the ``named`` visits make it needless. A server may report or drop a call without one."""
+    beside = [other for other in named if other.port == visit.port]
+    if visit.proxy:
+        return None if beside else visit
+    if any(other.path == visit.path for other in beside):
+        return None
+    return visit._replace(name=(beside or named or [visit])[0].name)
+
+
 def _address_visit(entrance: Entrance, binding: Binding, scheme: str) -> Visit:
-    return Visit(*entrance[:4], *binding, scheme, proxy=entrance.proxy)
+    return Visit(*entrance[:4], *binding, scheme, proxy=entrance.proxy, namespace=entrance.namespace)
 
 
 def _find_bindings(listed: ListedVisit, entrance: Entrance) -> list[Binding]:

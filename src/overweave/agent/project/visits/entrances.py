@@ -31,6 +31,7 @@ class Entrance(NamedTuple):
 
     - ``checked``: the scheme of each port that its health check calls.
     - ``proxy``: which of those that find their services by themselves it is, if any.
+    - ``namespace``: the path of its network namespace.
     """
 
     project: str
@@ -41,6 +42,7 @@ class Entrance(NamedTuple):
     networks: Sequence[str] = ()
     checked: Mapping[int, str] = {}
     proxy: str = ""
+    namespace: str = ""
 
     @property
     def is_in_host_network(self) -> bool:
@@ -64,12 +66,12 @@ def _list_networks(entry: Any) -> list[str]:
 
 
 class ContainerReader:
-    """Reads listed containers. It inspects each at most once, because its settings never change. Raises
-    `EngineError`."""
+    """Reads listed containers. It inspects each once for each start, because its settings never change.
+    Raises `EngineError`."""
 
     def __init__(self, engine: EngineClient) -> None:
         self._engine = engine
-        self._entrances: dict[str, Entrance] = {}
+        self._entrances: dict[str, tuple[list[str], Entrance]] = {}
         self._variables: dict[str, dict[str, str]] = {}
 
     def keep_only(self, keys: Container[str]) -> None:
@@ -81,27 +83,33 @@ class ContainerReader:
         key, bindings, networks = entry["Id"], list_bindings(entry), _list_networks(entry)
         if not (bindings or "host" in networks):
             return None
-        if key not in self._entrances:
-            config, variables = self._inspect_settings(key)
-            self._entrances[key] = Entrance(
+        # Each start brings new endpoints, and a new namespace.
+        endpoints = [entry["NetworkSettings"]["Networks"][name].get("EndpointID", "") for name in networks]
+        if key not in self._entrances or self._entrances[key][0] != endpoints:
+            container, variables = self._inspect_container(key)
+            config = container.get("Config") or {}
+            entrance = Entrance(
                 get_label(entry, "project"),
                 get_label(entry, "service"),
                 "",
                 key,
                 checked=find_checked_ports((config.get("Healthcheck") or {}).get("Test") or (), variables),
                 proxy=recognize_proxy(config.get("Image", ""), entry["Labels"], entry.get("Command", "")),
+                namespace=(container.get("NetworkSettings") or {}).get("SandboxKey", ""),
             )
-        return self._entrances[key]._replace(name=get_name(entry), bindings=bindings, networks=networks)
+            self._entrances[key] = endpoints, entrance
+        return self._entrances[key][1]._replace(name=get_name(entry), bindings=bindings, networks=networks)
 
     def read_routes(self, entry: Any, *, with_variables: bool) -> list[Route]:
         """Return the routes that a container asks for. Only nginx-proxy needs its variables for that."""
         key = entry["Id"]
         if with_variables and key not in self._variables:
-            variables = self._inspect_settings(key)[1].items()
+            variables = self._inspect_container(key)[1].items()
             self._variables[key] = {name: value for name, value in variables if name.startswith("VIRTUAL_")}
         return list_routes(entry.get("Labels") or {}, self._variables.get(key, {}), _list_networks(entry))
 
-    def _inspect_settings(self, key: str) -> tuple[Any, dict[str, str]]:
-        """Return a container's settings and its variables; nothing if it is gone."""
-        config = (self._engine.get(f"/containers/{key}/json") or {}).get("Config") or {}
-        return config, dict(word.partition("=")[::2] for word in config.get("Env") or ())
+    def _inspect_container(self, key: str) -> tuple[Any, dict[str, str]]:
+        """Return a container's details and its variables; nothing if it is gone."""
+        container = self._engine.get(f"/containers/{key}/json") or {}
+        words = (container.get("Config") or {}).get("Env") or ()
+        return container, dict(word.partition("=")[::2] for word in words)

@@ -10,9 +10,18 @@ import re
 import socket
 import time
 
+from overweave.agent.linux.namespaces import enter_namespace
 from overweave.agent.linux.sockets import get_address_family
 from overweave.agent.model.record_json import is_ip
-from overweave.agent.model.visits import HUNG_UP, TLS_FAILURE, Answer, Visit, format_authority
+from overweave.agent.model.visits import (
+    HUNG_UP,
+    REFUSED,
+    TLS_FAILURE,
+    UNREACHABLE,
+    Answer,
+    Visit,
+    format_authority,
+)
 
 from .certificates import lacks_name, read_validity
 
@@ -27,6 +36,13 @@ END_OF_HEAD = re.compile(rb"\n\r?\n")
 LENGTH = re.compile(rb"\ncontent-length:[ \t]*(\d{1,18})")
 CHUNKED = re.compile(rb"\ntransfer-encoding:[ \t]*chunked")
 CHUNK_SIZE = re.compile(rb"(?:\r\n)?([0-9a-fA-F]{1,8})[^\n]{0,200}\n")
+SERVER = re.compile(rb"\nserver:[ \t]*([a-z]{1,20})")
+PROXY_LINE = b"PROXY UNKNOWN\r\n"
+"""The header of the PROXY protocol that claims no address."""
+MISUNDERSTOOD = (0, 400, 501, 505)
+"""The statuses of a server that takes this header for a request."""
+NAME_ALERTS = ("unrecognized name", "alert internal error")
+"""With these, servers end a handshake for which they have no certificate."""
 
 
 class NoAnswer(Exception):
@@ -34,8 +50,38 @@ class NoAnswer(Exception):
 
 
 def make_visit(visit: Visit, seconds: float = VISIT_SECONDS) -> Visit:
-    """Return a visit with its answer, after ``seconds`` at the latest."""
-    exchange = Exchange(visit, seconds)
+    """Return a visit with its answer, after ``seconds`` at the latest. A server that hangs up, or sends an
+    empty page, gets further requests, which tell why."""
+    deadline = time.monotonic() + seconds
+
+    def ask(path: str = visit.path, *, has_proxy_line: bool = False, has_host: bool = True) -> Answer:
+        exchange = Exchange(visit._replace(path=path), deadline, has_proxy_line, has_host)
+        return _run_exchange(exchange, seconds)
+
+    answer = ask(has_proxy_line=visit.answer.needs_proxy_line)
+    if answer.needs_proxy_line and answer.status in MISUNDERSTOOD:
+        answer = ask()
+    if answer.problem == HUNG_UP:
+        other = ask(has_proxy_line=True)
+        if other.status not in MISUNDERSTOOD:
+            answer = other
+        elif not visit.name and (_is_refused_by_nginx(other) or _is_refused_by_nginx(ask(has_host=False))):
+            answer = answer._replace(wants_name=True)
+    if answer.is_blank and visit.path != "/":
+        # `respond /health 200` looks the same, in a site that has other pages.
+        answer = answer._replace(is_blank=ask("/", has_proxy_line=answer.needs_proxy_line).is_blank)
+    if not visit.name and (answer.is_blank or answer.problem.endswith(NAME_ALERTS)):
+        answer = answer._replace(wants_name=True)
+    return visit._replace(answer=answer)
+
+
+def _is_refused_by_nginx(answer: Answer) -> bool:
+    """Return whether nginx has answered a faulty request. If it hangs up on a good one, that is its
+    `return 444`; other servers do so when their handler crashes."""
+    return answer.status == 400 and answer.server in ("nginx", "openresty")
+
+
+def _run_exchange(exchange: Exchange, seconds: float) -> Answer:
     try:
         exchange.run()
         problem = ""
@@ -44,24 +90,25 @@ def make_visit(visit: Visit, seconds: float = VISIT_SECONDS) -> Visit:
     except socket.timeout:
         problem = f"gives no answer within {seconds:g} s"
     except ConnectionRefusedError:
-        problem = "refuses the connection"
+        problem = REFUSED
     except ConnectionError:
         problem = HUNG_UP
     except OSError as e:
-        # Of an error of TLS, only the reason is short.
+        # Of an error of TLS, only the reason is short. Older Pythons have none for some alerts.
         reason = str(getattr(e, "reason", "") or "").lower().replace("_", " ")
-        problem = f"{TLS_FAILURE}: {reason}" if reason else f"can't be reached: {e.strerror or e}"
+        reason = reason or next((alert for alert in NAME_ALERTS if alert in str(e)), "")
+        problem = f"{TLS_FAILURE}: {reason}" if reason else f"{UNREACHABLE}: {e.strerror or e}"
     finally:
         exchange.close()
-    return visit._replace(answer=exchange.answer._replace(problem=problem))
+    return exchange.answer._replace(problem=problem)
 
 
 class Exchange:
     """A request and its response. ``answer`` has what is known so far."""
 
-    def __init__(self, visit: Visit, seconds: float) -> None:
-        self.answer = Answer()
-        self._visit, self._deadline = visit, time.monotonic() + seconds
+    def __init__(self, visit: Visit, deadline: float, has_proxy_line: bool, has_host: bool) -> None:
+        self.answer = Answer(needs_proxy_line=has_proxy_line)
+        self._visit, self._deadline, self._has_host = visit, deadline, has_host
         self._socket: socket.socket | None = None
         self._buffer, self._room = b"", MAX_BYTES
 
@@ -72,7 +119,7 @@ class Exchange:
         name = visit.name or ("localhost" if visit.is_on_all_addresses else visit.address)
         lines = (
             f"GET {visit.path} HTTP/1.1",
-            f"Host: {format_authority(visit.scheme, name, visit.port)}",
+            *[f"Host: {format_authority(visit.scheme, name, visit.port)}"] * self._has_host,
             f"User-Agent: {USER_AGENT}",
             "Accept: */*",
             "Connection: close",
@@ -87,7 +134,17 @@ class Exchange:
         # A browser shows no such page. It follows a redirect without reading on.
         if is_torn and status < 300:
             raise NoAnswer(f"answers {status}, and breaks off before the end of the page")
-        self.answer = self.answer._replace(status=status, has_text=visit.text.encode() in body)
+        server = found[1].decode() if (found := SERVER.search(head)) else ""
+        # What Caddy passes on names its type, or a second server.
+        is_bare = (
+            b"\ncontent-length: 0\r" in head and b"\ncontent-type:" not in head and b"\nvia:" not in head
+        )
+        self.answer = self.answer._replace(
+            status=status,
+            has_text=visit.text.encode() in body,
+            server=server,
+            is_blank=status == 200 and is_bare and SERVER.findall(head) == [b"caddy"],
+        )
 
     def close(self) -> None:
         if self._socket:
@@ -99,8 +156,16 @@ class Exchange:
         address = loopback if visit.is_on_all_addresses else visit.address
         if not is_ip(address):
             raise NoAnswer("is not bound to an address")
-        self._socket = socket.socket(get_address_family(address), socket.SOCK_STREAM)
-        self._limit_time().connect((address, visit.port))
+        if visit.caller:
+            with enter_namespace(visit.namespace):
+                self._socket = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+            self._socket.bind((visit.caller, 0))
+            self._limit_time().connect(("127.0.0.1", visit.inner_port))
+        else:
+            self._socket = socket.socket(get_address_family(address), socket.SOCK_STREAM)
+            self._limit_time().connect((address, visit.port))
+        if self.answer.needs_proxy_line:
+            self._limit_time().sendall(PROXY_LINE)
         if visit.scheme == "https":
             self._begin_tls()
 
@@ -124,7 +189,7 @@ class Exchange:
         certificate, name = secured.getpeercert(binary_form=True) or b"", self._visit.name
         expiry, lifetime = read_validity(certificate)
         is_wrong = bool(name) and not is_ip(name) and lacks_name(certificate, name)
-        self.answer = Answer(expiry=expiry, lifetime=lifetime, lacks_name=is_wrong)
+        self.answer = self.answer._replace(expiry=expiry, lifetime=lifetime, lacks_name=is_wrong)
 
     def _limit_time(self) -> socket.socket:
         """Return the socket, on which the next call ends by the deadline."""

@@ -11,7 +11,7 @@ from overweave.agent.project.base.state import read_records
 from overweave.agent.project.containers.evidence import read_last_words
 
 from .notes import TASKS_FILE, save_notes
-from .visitor import Visitor, has_replicas, make_visits
+from .visitor import Visitor, count_replicas, make_visits
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -26,8 +26,9 @@ def visit_sites(project: HostProject, order: VisitOrder) -> list[Visit]:
     entries = project.engine.get("/containers/json?all=1")
     records = read_records()[0]
     visits = Visitor(project.engine).list_visits(records, entries, order)
-    sampled = [name for name in records if order.get("samples_replicas") and has_replicas(records[name])]
-    visits = make_visits(visits, is_patient=order.get("is_patient", False), sampled=sampled)
+    replicas = {name: count_replicas(record) for name, record in records.items()}
+    replicas = {**replicas, **order.get("replicas", {})} if order.get("samples_replicas") else {}
+    visits = make_visits(visits, is_patient=order.get("is_patient", False), replicas=replicas)
     if visits:
         save_notes(TASKS_FILE, visits, {entry["Id"] for entry in entries})
     return visits

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING
 from overweave.agent.model.visits import Route
 from overweave.agent.runtime.proxies import ROUTE_PREFIXES, TRAEFIK, recognize_program
 
+from .traefik_rules import find_targets
+
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
@@ -17,7 +19,6 @@ MAX_ROUTES, MAX_RULE_LENGTH = 20, 4096
 HOST_NAME = re.compile(r"[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9_])?")
 PATH = re.compile(r"/[\w./~%@:+=,-]{0,200}", re.ASCII)
 ROUTER_RULE = re.compile(r"traefik\.http\.routers\.[^.]+\.rule")
-MATCHER = re.compile(r"(!?) ?\b(Host|PathPrefix|Path)\(([^()]*)\)")
 CADDY_SITE = re.compile(r"caddy(_\d+)?")
 
 
@@ -44,12 +45,7 @@ def _iter_traefik_routes(labels: Mapping[str, str]) -> Iterator[Route]:
     if settings.get("traefik.enable", "").lower() == "false":
         return
     for rule in (value for key, value in settings.items() if ROUTER_RULE.fullmatch(key)):
-        names: list[str] = []
-        paths: list[str] = []
-        for negation, matcher, values in MATCHER.findall(rule[:MAX_RULE_LENGTH]):
-            if not negation:
-                (names if matcher == "Host" else paths).extend(v.strip(' `"') for v in values.split(","))
-        yield from (Route(TRAEFIK, name, paths[0] if paths else "/") for name in names or [""])
+        yield from (Route(TRAEFIK, *target) for target in find_targets(rule[:MAX_RULE_LENGTH], MAX_ROUTES))
 
 
 def _iter_caddy_routes(labels: Mapping[str, str]) -> Iterator[Route]:

@@ -61,6 +61,9 @@ class Visitor:
             or (entrance.project in projects and visit.project not in settings)
             or any(map(visit.site.is_same, watched))
         ]
+        if "only" in order:
+            only = {Site(*row) for row in order["only"]}
+            visits = [visit for visit in visits if visit.site in only]
         return sorted(visits, key=lambda visit: (not visit.is_listed, not visit.has_answered))[:MAX_VISITS]
 
     def _list_claims(
@@ -106,23 +109,27 @@ def _iter_attached(entries: Sequence[Any], networks: Collection[str]) -> Iterato
             yield get_label(entry, "project")
 
 
-def has_replicas(record: ProjectRecord) -> bool:
-    """Return whether a service of a project has several hosts, or several containers on this one."""
-    is_spread = any(hosts[1:] for hosts in record["placement"]["services"].values())
-    return is_spread or any(last.get("replicas", 0) > 1 for last in record["started"].values())
+def count_replicas(record: ProjectRecord) -> int:
+    """Return the most containers that a service of a project has, as far as this host knows."""
+    local = {name: last.get("replicas", 1) for name, last in record["started"].items()}
+    services = record["placement"]["services"].items()
+    return max((len(hosts) * local.get(name, 1) for name, hosts in services), default=1)
 
 
-def make_visits(visits: Sequence[Visit], *, is_patient: bool, sampled: Collection[str] = ()) -> list[Visit]:
-    """Return the visits with their answers. They are made side by side, and those of the ``sampled`` projects
-    several times."""
-    made, waiting = list(visits), iter(range(len(visits)))
+def make_visits(visits: Sequence[Visit], *, is_patient: bool, replicas: Mapping[str, int]) -> list[Visit]:
+    """Return the visits with their answers. They are made side by side, and often enough to reach the
+    ``replicas`` of their projects."""
+    made, waiting, repeater = list(visits), iter(range(len(visits))), VisitRepeater()
 
     def work() -> None:
         for index in waiting:
             is_expected = is_patient or visits[index].is_listed or visits[index].has_answered
-            made[index] = make_visit(visits[index], VISIT_SECONDS if is_expected else QUICK_SECONDS)
-            if made[index].is_passed and made[index].project in sampled:
-                made[index] = VisitRepeater().sample_replicas(made[index])
+            visit = make_visit(visits[index], VISIT_SECONDS if is_expected else QUICK_SECONDS)
+            if is_expected and visit.may_be_limited:
+                visit = repeater.repeat_elsewhere(visit)
+            if visit.is_passed and not visit.is_misdirected and replicas.get(visit.project, 1) > 1:
+                visit = repeater.sample_replicas(visit, replicas[visit.project])
+            made[index] = visit
 
     threads = [threading.Thread(target=work, daemon=True) for _ in visits[:MAX_THREADS]]
     for thread in threads:

@@ -131,6 +131,29 @@ def test_routes_are_read_from_labels(labels, variables, routes):
     assert [route.name + route.path for route in list_routes(labels, variables, [])] == routes
 
 
+@pytest.mark.parametrize(
+    ("rule", "routes"),
+    [
+        ("Host(`a`) && !(PathPrefix(`/admin`))", ["a/"]),
+        ("(Host(`a`) && !(Path(`/x`) || PathPrefix(`/admin`)))", ["a/"]),
+        ("Host(`a`) && PathPrefix(`/x`) || Host(`b`)", ["a/x", "b/"]),
+        ("(Host(`a`) && Path(`/x`)) || (Host(`b`) && Path(`/y`))", ["a/x", "b/y"]),
+        ("(Host(`a`) || Host(`b`)) && PathPrefix(`/x`)", ["a/x", "b/x"]),
+        ('host(`a`) && PATHPREFIX("/x")', ["a/x"]),
+        ("Host(`a`, `b`) && !Host(`b`)", ["a/"]),
+        ("Host(`a`) && PathPrefix(`/x`) && !PathRegexp(`^/x/(b|c)`)", ["a/x"]),
+        ("Host(`a`) && Method(`POST`)", []),
+        ("PathPrefix(`/api`)", ["/api"]),
+        ("(" * 4000 + "Host(`a`)", ["a/"]),
+        (")) Host(`a`", []),
+    ],
+    ids=lambda value: str(value)[:50],
+)
+def test_path_is_one_that_traefiks_rule_matches(rule, routes):
+    found = list_routes({"traefik.http.routers.a.rule": rule}, {}, [])
+    assert [route.name + route.path for route in found] == routes
+
+
 def test_proxies_are_recognized_by_their_images():
     images = ("traefik:v3", "nginxproxy/nginx-proxy:1.6", "prom/prometheus", "nginx")
     assert [recognize_proxy(image, {}, "") for image in images] == ["traefik", "nginx-proxy", "", ""]
@@ -142,10 +165,10 @@ def test_proxy_is_asked_for_the_names_on_its_networks():
         Claim("shop", "admin", Route("traefik", "admin.test", "/", ["back"])),
         Claim("shop", "blog", Route("caddy-docker-proxy", "blog.test", "/", ["front"])),
     ]
-    assert list_urls(TRAEFIK, claims)[3:] == ["http://shop.test/", "https://shop.test/"]
+    assert list_urls(TRAEFIK, claims) == ["http://a:8080/", "http://shop.test/", "https://shop.test/"]
     # It was on the proxy's network when it answered.
     answered = [Site("shop", "admin", "https", "admin.test", "/", 443, 443)]
-    assert list_urls(TRAEFIK, claims, answered)[5:] == ["https://admin.test/"]
+    assert list_urls(TRAEFIK, claims, answered)[3:] == ["https://admin.test/"]
 
 
 def test_listed_visit_goes_to_the_publisher_of_its_port():
@@ -212,9 +235,20 @@ def test_certificate_of_another_name_is_an_error_unless_it_is_self_signed(lifeti
     assert judge(WEB._replace(is_listed=True, answer=answer)) == [(CERTIFICATE, is_error)]
 
 
-def test_server_may_begin_to_want_a_listed_name_and_still_not_fail_another_page():
-    listed = WEB._replace(is_listed=True, name="shop.test", path="/style.css", answer=Answer(200))
-    turned_away = WEB._replace(has_answered=True, answer=Answer(problem=HUNG_UP))
-    failing = turned_away._replace(answer=Answer(503))
-    assert judge(turned_away, listed) == judge(failing, listed._replace(path="/")) == []
-    assert judge(turned_away) == judge(failing, listed) == [(UNANSWERED, True)]
+@pytest.mark.parametrize(
+    ("port", "path", "urls"),
+    [
+        (80, "/", ["http://shop.test/", "https://shop.test/"]),
+        (80, "/style.css", ["http://shop.test/style.css", "http://shop.test/", "https://shop.test/"]),
+        (81, "/", ["http://a/", "https://a/"]),
+    ],
+)
+def test_no_visit_lacks_a_name_beside_one_that_has_it(port, path, urls):
+    entrance = TRAEFIK._replace(project="shop", proxy="", bindings=TRAEFIK.bindings[:2])
+    assert list_urls(entrance, listed=[list(ListedVisit("http", "shop.test", port, path))]) == urls
+
+
+def test_server_may_begin_to_want_a_name_and_may_not_hang_up_otherwise():
+    known = WEB._replace(has_answered=True)
+    assert judge(known._replace(answer=Answer(problem=HUNG_UP, wants_name=True))) == [(UNANSWERED, False)]
+    assert judge(known._replace(answer=Answer(problem=HUNG_UP))) == [(UNANSWERED, True)]

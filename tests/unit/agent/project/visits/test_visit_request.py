@@ -27,6 +27,7 @@ def serve(respond, context=None):
     def answer(listener):
         with contextlib.suppress(OSError):
             connection = listener.accept()[0]
+            listener.close()
             with context.wrap_socket(connection, server_side=True) if context else connection as client:
                 requests.append(client.recv(4096).decode("latin-1"))
                 respond(client)
