@@ -172,6 +172,7 @@ class StartOutcome(TypedDict, total=False):
 
     - ``has_old_content``: some container may still have the ``content`` or the ``inputs`` of before.
     - ``restarted_at``: when its containers were last restarted in place of a replacement.
+    - ``has_listened``: its containers before this start took TCP connections.
     """
 
     shape: Shape
@@ -179,6 +180,7 @@ class StartOutcome(TypedDict, total=False):
     was_passed_over: bool
     has_old_content: bool
     restarted_at: float
+    has_listened: bool
 
 
 class Started(StartOutcome):

@@ -15,6 +15,7 @@ from overweave.agent.project.data.contents import observe_data
 from overweave.agent.project.data.users import list_used_keys
 from overweave.agent.runtime.serving import IDLE_POLL_SECONDS, mark_passed
 
+from .crash_loops import RECOVERY_SECONDS, CrashLoop
 from .health_checks import DEFAULT_SECONDS, HealthCheck, find_waiting_proxy, read_health
 
 if TYPE_CHECKING:
@@ -33,7 +34,8 @@ FOREVER = float("inf")
 
 
 class Expectation(NamedTuple):
-    """What to expect of a service. The run goes on after the failure of one that ``is_optional``."""
+    """What to expect of a service. The run goes on after the failure of one that ``is_optional``. Unless it
+    ``may_crash`` for lack of another service, only the crashes of a `CrashLoop` that ends are forgiven."""
 
     role: str = ""
     is_optional: bool = False
@@ -90,9 +92,10 @@ def await_services(
         if service in monitors:
             watched = 0 if is_new and service not in rolled else max(0, time.time() - sighting["started"])
             sighting["seconds"] = max(0, monitors[service] - watched)
-            if is_new and not expectation.may_crash:
-                # It may have crashed while the wait was for another.
-                sighting["restarts"] = 0
+            if is_new and sighting["restarts"] and not expectation.may_crash:
+                # It may only be between two crashes.
+                unproven = sighting["started"] + RECOVERY_SECONDS - time.time()
+                sighting["seconds"] = max(sighting["seconds"], unproven)
             sightings.append(sighting)
     for service in expectations:
         last = project.record["started"][service]
@@ -122,10 +125,12 @@ def await_container(
     started = shown = time.monotonic()
     first_seen: dict[str, float] = {}
     container = _inspect_container(project, container_id, service)
-    restarts = container["RestartCount"]
+    crashes = CrashLoop(project, container["RestartCount"])
     early = _EarlyCheck(project, container, service, seconds, ports)
     while True:
-        problem = _find_problem(container, expectation, restarts)
+        problem = _find_problem(container, expectation)
+        if not (expectation.may_crash or expectation.role == JOB) and crashes.is_hopeless(container):
+            problem = Problem(problem.text if problem and problem.text != STARTING else "keeps crashing")
         if problem and problem.text == STARTING and early.is_wanted:
             problem = early.revise_problem(container, problem)
         now = time.monotonic()
@@ -171,7 +176,7 @@ def is_ready_now(
 ) -> bool:
     """Return whether `await_container` would not have to wait."""
     container = _inspect_container(project, container_id, service)
-    if _find_problem(container, expectation, container["RestartCount"]):
+    if _find_problem(container, expectation):
         return False
     return not (must_listen and _is_silent(project, container))
 
@@ -267,14 +272,13 @@ def read_log(container: Any, check: HealthCheck | None) -> str:
     return "\n".join(lines)
 
 
-def _find_problem(container: Any, expectation: Expectation, restarts: int) -> Problem | None:
-    """``restarts`` is how often Docker had restarted the container when the wait began."""
+def _find_problem(container: Any, expectation: Expectation) -> Problem | None:
     state, role = container["State"], expectation.role
     may_crash = expectation.may_crash or role == JOB
     if state["Status"] == "restarting":
-        return Problem(f"keeps exiting with code {state['ExitCode']}", CRASH_SECONDS if may_crash else 0)
-    if container["RestartCount"] > restarts and not may_crash:
-        return Problem("has crashed")
+        return Problem(
+            f"keeps exiting with code {state['ExitCode']}", CRASH_SECONDS if may_crash else FOREVER
+        )
     if role == MEMBER and state["Status"] in STOPPED:
         # Its host may have booted, and be about to start it.
         return Problem("does not run", CRASH_SECONDS)

@@ -10,6 +10,7 @@ from overweave.agent.project.base.frames import BUSY, NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import HostProject, run_program
 from overweave.agent.project.base.state import parse_time
 
+from .crash_loops import CrashLoop
 from .health_checks import HealthCheck, read_health
 from .waiting import (
     CRASH_SECONDS,
@@ -37,6 +38,7 @@ class Watch:
         self._project, self._timeout = project, timeout
         self._check: HealthCheck | None = None
         self._first_crash: float | None = None
+        self._crashes = CrashLoop(project, sighting["restarts"])
         self.begin(sighting["seconds"])
 
     def begin(self, seconds: float) -> None:
@@ -81,10 +83,17 @@ class Watch:
         return "has crashed" if code is None else f"has exited with code {code}"
 
     def _await_recovery(self, container: Any, problem: str) -> None:
-        """Begin again once a container that may crash is ready. Raises `Failure` for any other."""
+        """Begin again once a container is ready that may crash, or has done so during its start. Raises
+        `Failure` for any other."""
         message, now = f"service {self.service} {problem} after it was ready", time.monotonic()
         self._first_crash = self._first_crash or now
-        if not self.expectation.may_crash or now - self._first_crash > CRASH_SECONDS:
+        if self.expectation.may_crash:
+            is_final = now - self._first_crash > CRASH_SECONDS
+        else:
+            # Without a health check or an open port, it has only seemed ready: its entry point may still run.
+            is_restarted = container["RestartCount"] > self.sighting["restarts"]
+            is_final = self.sighting["is_server"] or not is_restarted or self._crashes.is_hopeless(container)
+        if is_final:
             raise Failure(message, read_log(container, self._check))
         send_frame(NOTE, f"{message}, and may only have missed another service")
         lasted = max(0, parse_time(container["State"]["FinishedAt"]) - self.sighting["started"])

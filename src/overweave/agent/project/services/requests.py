@@ -20,6 +20,7 @@ from overweave.agent.project.base.state import get_label
 from overweave.agent.project.comparison.comparer import list_surplus
 from overweave.agent.project.comparison.mending import clear_leftovers, find_broken_services
 from overweave.agent.project.comparison.recording import Definitions, record_shapes
+from overweave.agent.project.containers.ports import is_listening
 from overweave.agent.project.containers.written_files import Copied
 from overweave.agent.project.data.contents import inspect_data, observe_data
 from overweave.agent.project.data.places import locate_data
@@ -77,6 +78,8 @@ def start_services(
             wanted["has_old_content"] = True
         if name in before and "restarted_at" in before[name]:
             wanted["restarted_at"] = before[name]["restarted_at"]
+        if any(is_listening(project, key) for key in former.get(name, ())):
+            wanted["has_listened"] = True
         starts_first = name in rolling and rolling[name]["starts_first"]
         if is_outdated or (must_restart and starts_first):
             record["outdated"].append(name)
