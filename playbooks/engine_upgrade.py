@@ -36,10 +36,11 @@ def engine_upgrade(
     inventory: str | None = None,
     yes: bool = False,
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Upgrade one engine at a time, and prove the overlay after each.
 
     Example: overweave runbook.engine-upgrade --to 28 --by 'sh /root/upgrade.sh'
     """
-    runbook.upgrade_engines(c, to, by, inventory, yes=yes, dry_run=dry_run)
+    runbook.upgrade_engines(c, to, by, inventory, yes=yes, dry_run=dry_run, risk_quorum=risk_quorum)

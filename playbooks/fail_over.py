@@ -63,6 +63,7 @@ def fail_over(
     skip_unreachable: bool = False,
     skip_backup_check: bool = False,
     set_aside: str = "",
+    risk_quorum: bool = False,
 ) -> None:
     """
     Fail a service over, restore its backup, and take its host back.
@@ -91,6 +92,7 @@ def fail_over(
             dry_run=dry_run,
             skip_backup_check=skip_backup_check,
             set_aside=set_aside,
+            risk_quorum=risk_quorum,
         )
 
     def take_back() -> None:
@@ -98,7 +100,7 @@ def fail_over(
             runbook.Progress()(host, "next: when it is back, run the same command with --from-step return")
             return
         runbook.add_host(c, host, inventory=inventory, yes=yes)
-        runbook.catch_up(c, inventory, yes=yes)
+        runbook.catch_up(c, inventory, yes=yes, risk_quorum=risk_quorum)
 
     steps = [
         runbook.Step("check", "check the backup", check_backup),

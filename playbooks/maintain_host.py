@@ -51,6 +51,7 @@ def maintain_host(
     run: str = "",
     stay: list[str] | None = None,
     move_published: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Drain, patch and reboot hosts in turn.
@@ -89,7 +90,7 @@ def maintain_host(
     def spell_out_remedies(name: str, options: list[str], advice: str) -> AbstractContextManager[None]:
         command = ["overweave", "drain", name, *options]
         command += [word for service in move_data or () for word in ("--move-data", service)]
-        return runbook.spell_out_remedies(command, ["--move-data"], advice)
+        return runbook.spell_out_remedies(command, ["--move-data", "--risk-quorum"], advice)
 
     def drain(name: str, *, dry_run: bool = False) -> None:
         options = ["--stay-members", "--move-published"] if move_published else ["--stay-members"]
@@ -107,25 +108,28 @@ def maintain_host(
                 move_published=move_published,
                 stay_members=True,
                 yes=yes,
+                risk_quorum=risk_quorum,
                 dry_run=dry_run,
             )
 
     def reboot(name: str) -> None:
         with spell_out_remedies(name, ["--undo"], "that also ends the drain, and brings all services back"):
             require_way_back(name, has_drained=True)
-        recoveries[name] = runbook.reboot_host(c, name, inventory, yes=yes)
+        recoveries[name] = runbook.reboot_host(c, name, inventory, yes=yes, risk_quorum=risk_quorum)
 
     def undo(name: str) -> None:
         runbook.await_health(c, inventory, recoveries.get(name, ()))
         with spell_out_remedies(name, ["--undo"], "that also ends the drain, and brings all services back"):
-            runbook.drain(c, name, inventory=inventory, undo=True, move_data=move_data, yes=yes)
+            runbook.drain(
+                c, name, inventory=inventory, undo=True, move_data=move_data, yes=yes, risk_quorum=risk_quorum
+            )
 
     def list_steps(name: str) -> Iterator[runbook.Step]:
         suffix = f":{name}" if names[1:] else ""
         preview = partial(drain, name, dry_run=True)
         yield runbook.Step(f"drain{suffix}", f"move the services off {name}", partial(drain, name), preview)
         if run:
-            patch = partial(runbook.patch_host, c, name, run, inventory, yes=yes)
+            patch = partial(runbook.patch_host, c, name, run, inventory, yes=yes, risk_quorum=risk_quorum)
             yield runbook.Step(f"patch{suffix}", f"run the command on {name}", patch)
         yield runbook.Step(f"reboot{suffix}", f"reboot {name}", partial(reboot, name))
         yield runbook.Step(f"return{suffix}", "bring the services back, and check them", partial(undo, name))

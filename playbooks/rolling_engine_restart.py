@@ -18,11 +18,15 @@ from overweave.cli import runbook
 
 @runbook.cluster_task(name="rolling-engine-restart", reports_steps=True)
 def rolling_engine_restart(
-    c: runbook.FleetContext, inventory: str | None = None, yes: bool = False, dry_run: bool = False
+    c: runbook.FleetContext,
+    inventory: str | None = None,
+    yes: bool = False,
+    dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Restart one engine at a time, and prove the overlay after each.
 
     Example: overweave runbook.rolling-engine-restart -H host1,host2
     """
-    runbook.restart_engines(c, inventory, yes=yes, dry_run=dry_run)
+    runbook.restart_engines(c, inventory, yes=yes, dry_run=dry_run, risk_quorum=risk_quorum)

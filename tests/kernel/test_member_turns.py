@@ -8,7 +8,7 @@ from tests.kernel.project_fleet.members import Cluster, describe_member
 from tests.kernel.project_fleet.promises import get_version
 from tests.kernel.test_project_data import Shop
 
-from overweave.cli.report.questions import format_question
+from overweave.cli.report.questions import format_question, format_quorum_risk
 from overweave.core.compose import ComposeSource, ListedMembers
 from overweave.core.errors import OverweaveError
 from overweave.operations.questions import make_question
@@ -17,7 +17,7 @@ from overweave.projects.survey.facts import survey_drains
 pytestmark = pytest.mark.kernel
 NAMES = ("m1", "m2", "m3")
 APART = "--place=m1=a --place=m2=b --place=m3=c"
-QUORUM_WARNING = "A cluster may lose its quorum"
+QUORUM_WARNING = "a cluster may lose its quorum"
 
 
 class Quorum(Shop):
@@ -53,7 +53,7 @@ class Quorum(Shop):
         self.questions.clear()
 
         def note_question(plan):
-            self.questions.append(format_question(make_question(plan)))
+            self.questions.append(format_quorum_risk(make_question(plan)))
 
         session = tool.open_session([host for host in self.hosts if host.name not in away], away)
         source = ComposeSource(self.folder, members=self.listed)
@@ -106,7 +106,7 @@ def test_bad_release_takes_one_member_also_when_it_is_repeated(quorum):
 
 def test_member_that_crashes_gets_no_time_to_miss_its_fellows(quorum):
     quorum.start().write_version(2)
-    waits = [step for step in quorum.plan().plan.steps if str(step) == "wait for m1"]
+    waits = [step for step in quorum.plan().plan.steps if str(step).startswith("wait for m1")]
     assert [step.expectations["m1"].may_crash for step in waits] == [False]
 
 
@@ -150,7 +150,7 @@ def test_stop_beside_a_skipped_member_is_asked_about_and_noted(quorum):
     quorum.start().write_version(2)
     quorum.change("up", away=["c"])
     stops = "m1 on a (without m3 on c), m2 on b (without m3 on c)"
-    assert f"{QUORUM_WARNING} while these members stop: {stops}." in quorum.questions[0]
+    assert f"{QUORUM_WARNING} while these members stop: {stops}" in quorum.questions[0]
     (project,) = quorum.outcome.planned.projects
     assert "a cluster may lose its quorum: members stop while it already lacks m3 on c" in project.notes
 
@@ -184,7 +184,7 @@ def test_rerun_waits_for_the_member_of_an_interrupted_run(quorum):
     quorum.start().write_version(2)
     quorum.interrupt("", "wait for m1")
     steps = [*map(str, quorum.plan().plan.steps)]
-    assert steps.index("wait for m1") < steps.index("update m2")
+    assert steps.index("wait for m1, and watch for 10 s") < steps.index("update m2")
     assert quorum.change("up") == replace_in_turns("m2@b", "m3@c")
 
 
@@ -201,7 +201,7 @@ def test_drain_and_its_undo_move_two_members_of_one_host_in_turns(quorum):
     quorum.start("--place=m1=a --place=m2=c --place=m3=c")
     events = quorum.change("drain c --to=b --move-data")
     assert events == ["stop m2@c", "start m2@b", "stop m3@c", "start m3@b"]
-    assert "shop-m2-1, shop-m3-1 on c" in quorum.questions[0]
+    assert "shop-m2-1, shop-m3-1 on c" in format_question(make_question(quorum.outcome.planned.plan))
     assert (quorum.has_asked, [*quorum.outcome.planned.projects[0].moving]) == (False, ["m2", "m3"])
 
     events = quorum.change("drain c --undo --move-data")
@@ -271,4 +271,4 @@ def test_members_that_must_stop_together_are_asked_about(quorum):
     quorum.write_version(1, ports=["8000:80"])
     quorum.change(f"up {APART}")
     question = make_question(quorum.type("up --place=m1=b --place=m2=a --move-data", dry_run=True).plan)
-    assert "while these members stop: m1 on a; m2 on b (together)." in format_question(question)
+    assert "while these members stop: m1 on a; m2 on b (together)" in format_quorum_risk(question)

@@ -12,7 +12,8 @@ OTHER_EVENTS = ("run_up", "release_version", "run_rollback", "follow_check", "ta
 
 class MemberHistory(History):
     """No change stops a healthy member while another that it has stopped is not healthy again. While one is
-    away for any other reason, it asks first. In every other history, the members depend on each other."""
+    away for any other reason, its plan names the risk. In every other history, the members depend on each
+    other."""
 
     weights = {name: WEIGHTS[name] for name in OTHER_EVENTS} | MEMBER_WEIGHTS
 

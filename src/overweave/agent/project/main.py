@@ -70,7 +70,11 @@ from overweave.agent.project.one_offs.requests import (
     run_service,
 )
 from overweave.agent.project.one_offs.staged_data import provide_data
-from overweave.agent.project.readiness.members import await_members, describe_readiness
+from overweave.agent.project.readiness.members import (
+    await_members,
+    describe_readiness,
+    list_failing_containers,
+)
 from overweave.agent.project.readiness.waiting import await_services
 from overweave.agent.project.readiness.watching import watch_services
 from overweave.agent.project.releases.kept_files import inspect_releases, receive_snapshot
@@ -106,6 +110,7 @@ READING: tuple[Any, ...] = (
     survey_projects,
     await_members,
     describe_readiness,
+    list_failing_containers,
     visit_sites,
     list_logging,
     read_logs,

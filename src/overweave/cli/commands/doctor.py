@@ -34,6 +34,8 @@ from overweave.operations.model import Proposal
 from overweave.operations.repair import Diagnosis, Repair
 from overweave.projects.check.placements import add_address_faults, add_service_faults
 
+REPAIR_OPTIONS = CHANGING_NETWORK.plus("risk_quorum")
+
 
 @cluster_task(section=Section.CHECK, featured=3, read_only=True)
 def doctor(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
@@ -79,7 +81,7 @@ def doctor(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
     },
     iterable=["gone"],
 )
-def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str] | None = None) -> None:
+def repair(c: FleetContext, options: Options = REPAIR_OPTIONS, gone: list[str] | None = None) -> None:
     """
     Fix what doctor finds, and check again.
 

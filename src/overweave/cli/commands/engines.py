@@ -21,11 +21,17 @@ from overweave.projects.daily.downtime import survey_answering_projects
 
 
 def restart_engines(
-    c: FleetContext, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
+    c: FleetContext,
+    inventory: str | None = None,
+    *,
+    yes: bool = False,
+    dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """Restart Docker on one host after the other. Raises `Exit` as soon as the connectivity test after a
     restart fails."""
-    with start_run(c, make_runbook_options("rolling-engine-restart", inventory, yes, dry_run)) as run:
+    options = make_runbook_options("rolling-engine-restart", inventory, yes, dry_run, risk_quorum=risk_quorum)
+    with start_run(c, options) as run:
         survey = partial(survey_answering_projects, run.session)
         if restarted := perform_operation(run, RestartEngines(partial(_show_turn, run), survey=survey)):
             _report_turns(run, restarted)
@@ -39,12 +45,14 @@ def upgrade_engines(
     *,
     yes: bool = False,
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """Upgrade Docker to the version ``to`` on one host after the other, by running the shell command ``by``.
 
     Raises `Exit` if the connectivity test fails before the first host, or after any host.
     """
-    with start_run(c, make_runbook_options("engine-upgrade", inventory, yes, dry_run)) as run:
+    options = make_runbook_options("engine-upgrade", inventory, yes, dry_run, risk_quorum=risk_quorum)
+    with start_run(c, options) as run:
         survey = partial(survey_answering_projects, run.session)
         if upgraded := perform_operation(
             run, UpgradeEngines(partial(_show_turn, run), to, by, survey=survey)

@@ -25,8 +25,8 @@ from overweave.projects.survey.facts import survey_started_projects
 NO_SELECTION = Selection(None, "", None)
 
 
-def _make_options(c: FleetContext, inventory: str | None, *, yes: bool) -> Options:
-    return replace(CHANGE_OPTIONS, task=c.task_name, inventory=inventory, yes=yes)
+def _make_options(c: FleetContext, inventory: str | None, *, yes: bool, risk_quorum: bool) -> Options:
+    return replace(CHANGE_OPTIONS, task=c.task_name, inventory=inventory, yes=yes, risk_quorum=risk_quorum)
 
 
 def _survey_service(run: TaskRun, service: str, selection: Selection) -> Survey:
@@ -53,11 +53,14 @@ def restore_elsewhere(
     dry_run: bool = False,
     skip_backup_check: bool = False,
     set_aside: str = "",
+    risk_quorum: bool = False,
 ) -> None:
     """Shut a lost host out, and start its service on another. Nobody reaches the service until the shell
     ``command`` has restored the backup in it. ``set_aside`` is as the option of the runbook."""
     require_backup(backup, command, skip_check=skip_backup_check)
-    options = replace(_make_options(c, inventory, yes=yes), dry_run=dry_run, skip_unreachable=True)
+    options = replace(
+        _make_options(c, inventory, yes=yes, risk_quorum=risk_quorum), dry_run=dry_run, skip_unreachable=True
+    )
     with start_run(c, options) as run:
         restore = Restore(service, Path(backup), command, skip_backup_check, set_aside)
         change = for_fail_over(_survey_service(run, service, selection), host, to, restore, instructions)
@@ -67,9 +70,11 @@ def restore_elsewhere(
     exit_unless(outcome.applied.result.is_healthy)
 
 
-def catch_up(c: FleetContext, inventory: str | None = None, *, yes: bool = False) -> None:
+def catch_up(
+    c: FleetContext, inventory: str | None = None, *, yes: bool = False, risk_quorum: bool = False
+) -> None:
     """Give the hosts that have missed changes the releases that the others run."""
-    with start_run(c, _make_options(c, inventory, yes=yes)) as run:
+    with start_run(c, _make_options(c, inventory, yes=yes, risk_quorum=risk_quorum)) as run:
         survey = survey_releases(run, survey_started_projects(run.session), NO_SELECTION)
         if not (outcome := perform_change(run, for_catching_up(survey, INSTRUCTIONS))):
             return

@@ -34,7 +34,7 @@ from overweave.projects.releases.running import is_service_deployed
 from overweave.projects.survey.facts import find_placement
 
 RUN_OPTIONS = HOSTS.plus(
-    *("yes", "wait_lock", "skip_unreachable", "install_docker", "open_firewall"),
+    *("yes", "risk_quorum", "wait_lock", "skip_unreachable", "install_docker", "open_firewall"),
     *("backend", "network", "subnet", "mtu", "ipv6", "mode", "encrypt", "no_encrypt"),
 )
 """A first `run` deploys the networks, as `up` does."""

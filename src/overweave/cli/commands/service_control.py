@@ -28,7 +28,8 @@ from overweave.operations.services import (
 )
 
 OPTIONS = ROTATING.plus("yes")
-STOP_OPTIONS = OPTIONS.plus("skip_unreachable")
+RESTART_OPTIONS = OPTIONS.plus("risk_quorum")
+STOP_OPTIONS = RESTART_OPTIONS.plus("skip_unreachable")
 HOLD_EXAMPLE = "overweave stop primary --skip-unreachable"
 LISTS = ["compose", "env_file", "service"]
 HELP = PROJECT_HELP | SERVICE_HELP | {"yes": "don't ask before all services of a project stop or restart"}
@@ -144,7 +145,7 @@ def start(
 @cluster_task(section=Section.PROJECTS, iterable=LISTS, help=WAITING_HELP)
 def restart(
     c: FleetContext,
-    options: Options = OPTIONS,
+    options: Options = RESTART_OPTIONS,
     compose: list[str] | None = None,
     project: str = "",
     env_file: list[str] | None = None,
@@ -155,7 +156,7 @@ def restart(
     Restart a project's containers, host by host.
 
     They keep their settings. `up --force-recreate` replaces them, where it can without downtime. The members
-    of a set take turns, and it asks before it stops one while another is away.
+    of a set take turns, and none stops while another is away.
 
     Example: overweave restart web
     """

@@ -36,7 +36,7 @@ from overweave.projects.change.model import Checkout, Instructions
 
 from .deploy import PLAN_OPTIONS
 
-UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes", "skip_unreachable")
+UP_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes", "skip_unreachable", "risk_quorum")
 UP_REQUEST = UpRequest()
 LATER_MODULES = (
     "jinja2",

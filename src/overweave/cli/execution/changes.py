@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from overweave.operations.model import Outcome, Proposal
     from overweave.projects.change.plan import ChangePlan
 
-CHANGE_OPTIONS = CHANGING.plus("skip_unreachable")
+CHANGE_OPTIONS = CHANGING.plus("skip_unreachable", "risk_quorum")
 INSTRUCTIONS = Instructions()
 INSTRUCTION_HELP = UPDATE_HELP | {
     "place": "the hosts of a service, as in api=web1,web2 or PROJECT/api=web1; repeat it for more services",

@@ -52,14 +52,20 @@ def is_host_up(c: FleetContext, host: str, inventory: str | None = None) -> bool
 
 
 def reboot_host(
-    c: FleetContext, host: str, inventory: str | None = None, *, yes: bool = False, seconds: float = 900.0
+    c: FleetContext,
+    host: str,
+    inventory: str | None = None,
+    *,
+    yes: bool = False,
+    seconds: float = 900.0,
+    risk_quorum: bool = False,
 ) -> Recovery:
     """Reboot a host, and wait until it is back in the fleet. Raises `DeadlineExceeded` after ``seconds``.
 
     The members on a drained host stop first. Give the result to `await_health`, which starts them again.
     """
     name = _require_host(c, inventory, host).name
-    with start_run(c, make_runbook_options(c.task_name, inventory, yes)) as run:
+    with start_run(c, make_runbook_options(c.task_name, inventory, yes, risk_quorum=risk_quorum)) as run:
         outcome = perform_operation(run, Reboot(name, partial(survey_answering_projects, run.session)))
     Progress()(name, Activity("waiting until it has rebooted"))
     wait_until(

@@ -84,10 +84,16 @@ def require_undrained(c: FleetContext, hosts: Collection[str], inventory: str | 
 
 
 def patch_host(
-    c: FleetContext, host: str, command: str, inventory: str | None = None, *, yes: bool = False
+    c: FleetContext,
+    host: str,
+    command: str,
+    inventory: str | None = None,
+    *,
+    yes: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """Run a shell command as root on a host, and show its last line meanwhile. Raises if it fails."""
-    with start_run(c, make_runbook_options(c.task_name, inventory, yes)) as run:
+    with start_run(c, make_runbook_options(c.task_name, inventory, yes, risk_quorum=risk_quorum)) as run:
         perform_operation(run, PatchHost(host, command, partial(survey_answering_projects, run.session)))
 
 

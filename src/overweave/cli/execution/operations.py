@@ -10,6 +10,7 @@ from typing import Any, Generic
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.fleet.session import Session
@@ -22,6 +23,7 @@ from .runner import TaskRun
 from .session import confirm
 
 MAX_WARNING_LENGTH = 2000
+QUORUM_HINT = "name all its hosts, and bring the other members back first; `--risk-quorum` goes on regardless"
 
 
 def perform_operation(
@@ -74,10 +76,12 @@ def render_brief_plan(session: Session, plan: Plan) -> RenderableType:
 
 def ask_question(run: TaskRun, question: Question) -> bool:
     """Have the user confirm a question, and return whether a person had to answer. Raises `UsageError` if
-    the user declines, or can't be asked."""
+    the user declines, or can't be asked, and `Refused` for a risk that takes an option."""
     from overweave.cli.report import access, questions
 
     session, yes = run.session, run.options.yes
+    if (risk := questions.format_quorum_risk(question)) and not run.options.risk_quorum:
+        raise Refused(risk, hint=QUORUM_HINT)
     text = questions.format_question(question)
     if question.list_subjects(Effect.RESTART_WITH_ENGINE):
         from overweave.backends.choice import suggest_swarm_backend

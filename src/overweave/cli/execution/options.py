@@ -78,6 +78,7 @@ HELP = {
         "run is read-only, a task that changes hosts always allows it at least 120 s to finish"
     ),
     "skip-unreachable": "change the hosts that answer, and the others in a later run (swarm or routed)",
+    "risk-quorum": "stop a member of a cluster although another is away or sick; --yes does not allow that",
     "compose": "create the networks of this Compose file on all hosts; repeat the option for more projects",
     "dry-run": "print the plan, and change nothing",
     "from-step": "resume a runbook.* task at this step; when it stops, it prints the step to resume at",
@@ -160,6 +161,7 @@ class Options:
     skip_unreachable: bool = False
     dry_run: bool = False
     yes: bool = False
+    risk_quorum: bool = False
     json: str | None = None
     junit: str | None = None
     prometheus: str | None = None
@@ -187,11 +189,19 @@ CHANGING = ROTATING.plus("yes")
 CHECKING_NETWORK, CHANGING_NETWORK = CHECKING.plus("network"), CHANGING.plus("network")
 
 
-def make_runbook_options(task: str, inventory: str | None, yes: bool, dry_run: bool = False) -> Options:
+def make_runbook_options(
+    task: str, inventory: str | None, yes: bool, dry_run: bool = False, *, risk_quorum: bool = False
+) -> Options:
     """Build the `Options` for a runbook step that changes hosts, but has no command-line task of its own to
     parse them."""
     return replace(
-        CHANGING, task=task, inventory=inventory, yes=yes, dry_run=dry_run, json=find_runbook_target()
+        CHANGING,
+        task=task,
+        inventory=inventory,
+        yes=yes,
+        dry_run=dry_run,
+        risk_quorum=risk_quorum,
+        json=find_runbook_target(),
     )
 
 

@@ -26,9 +26,6 @@ def format_question(question: Question) -> str:
     for effect, heading in HEADINGS.items():
         if containers := question.list_subjects(effect):
             sentences.append(f"{heading}: {summarize_containers(containers, MAX_REMINDER_LENGTH)}.")
-    if members := question.list_subjects(Effect.ENDANGER_CLUSTER):
-        stops = ", ".join(stop for stop, _ in members)
-        sentences.append(f"A cluster may lose its quorum while these members stop: {stops}.")
     if question.list_subjects(Effect.ENCRYPT):
         sentences.append(
             "Traffic between the hosts would cross a public network in clear, so the overlay moves into an "
@@ -39,6 +36,12 @@ def format_question(question: Question) -> str:
     if question.list_subjects(Effect.CUT_CONNECTION):
         sentences.append(cuts.format_cut_warning(question.plan))
     return " ".join(sentences)
+
+
+def format_quorum_risk(question: Question) -> str:
+    """Return what needs --risk-quorum, and no yes allows; "" if nothing does."""
+    stops = ", ".join(stop for stop, _ in question.list_subjects(Effect.ENDANGER_CLUSTER))
+    return stops and f"a cluster may lose its quorum while these members stop: {stops}"
 
 
 def format_short_prompt(question: Question) -> str:

@@ -61,6 +61,7 @@ from overweave.projects.survey.facts import (
     group_by_project,
     survey_host,
 )
+from overweave.projects.survey.member_health import revise_health
 from overweave.projects.survey.remote import drop_started_program, start_programs
 from overweave.remote.clients.image_archive import verify_archive
 from overweave.remote.steps import Plan, Stage, Step, make_plan
@@ -357,6 +358,10 @@ def _plan_steps(
         return _plan_steps(
             session, decide_project(bundle, states, intent, decisions.around), convoy, landings, adoption
         )
+    turning = [found.services for found in project.sets if found.takes_turns]
+    if (revised := revise_health(session, bundle.name, states, turning)) is not states:
+        decisions = decide_project(bundle, revised, decisions.intent, decisions.around)
+        return _plan_steps(session, decisions, convoy, landings, adoption)
     raise_refusals([*refuse_lost_variables(packer, files, project.reasons)])
     return _verify_archives(foresee_written_files(session, project, decisions))
 

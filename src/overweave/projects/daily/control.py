@@ -21,13 +21,14 @@ from overweave.projects.releases.running import describe_mismatch, is_job
 from overweave.projects.steps.members import AwaitMembers, Member
 from overweave.projects.steps.services import ServiceStep, StopServices
 from overweave.projects.survey.facts import HostState, States, find_placement
+from overweave.projects.survey.member_health import revise_health
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.facts.installed.boot_unit import RESTART_FILE, SCRIPT
 from overweave.remote.steps import Stage
 from overweave.remote.steps.context import StepContext
 
 from .data_guard import require_valid_data
-from .members import SetHealth, examine_set, survey_readiness
+from .members import SetHealth, examine_set, plan_stop_wait, survey_readiness
 
 WHY = "you have said so"
 
@@ -84,8 +85,23 @@ def _list_retried(session: Session, host: str, state: HostState) -> list[str]:
     return answer.stdout.split()
 
 
+def _plan_fellow_waits(
+    session: Session, project: str, states: States, stopped: Collection[str]
+) -> Iterator[Stage]:
+    """Yield the waits for the sets that lose some members. Whoever names all services of a set, and all its
+    hosts, wants no quorum."""
+    for services in find_placement(states)["members"]:
+        members = examine_set(states, services).members
+        named = [(name, host) for name, host in members if name in stopped and host in session.wanted.names]
+        if 0 < len(named) < len(members):
+            found = examine_set(revise_health(session, project, states, [services]), services)
+            for wait in plan_stop_wait(session, project, found, named):
+                yield Stage(wait.stopping[0][0], (wait,))
+
+
 def plan_stop(session: Session, project: str, states: States, named: Collection[str]) -> Iterator[Stage]:
     """Yield the stages that stop services, in the reverse order of their start."""
+    yield from _plan_fellow_waits(session, project, states, _list_in_order(states, named))
     retried = session.each(states, lambda host: _list_retried(session, host, states[host])).all()
     remote = RemoteProject(project)
     for name in reversed(_list_in_order(states, named)):
@@ -178,7 +194,8 @@ def _plan_stages(
             yield from planner.plan_service(name, hosts)
         elif name == services[0]:
             chosen = [(service, host) for service in services for host in starts[service]]
-            found = examine_set(states, find_set(sets, name))
+            fellows = find_set(sets, name)
+            found = examine_set(revise_health(session, project, states, [fellows] * restarts), fellows)
             listening = survey_readiness(session, project, found.healthy).listening
             yield from planner.plan_set(chosen, found, listening)
 

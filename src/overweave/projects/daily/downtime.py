@@ -2,58 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 
 from overweave.agent.model.drain_mark import Drain, list_rebooting
 from overweave.agent.model.members import list_members
-from overweave.core.errors import OverweaveError
-from overweave.core.frozen import frozen
 from overweave.fleet.session import Session
 from overweave.projects.hosts.drain import plan_mark
-from overweave.projects.steps.members import AwaitMembers, Member
-from overweave.projects.steps.services import WAIT_SECONDS, StopServices
+from overweave.projects.steps.members import Member
+from overweave.projects.steps.services import StopServices
 from overweave.projects.survey.facts import HostState, States, find_placement, is_deployed, survey_fleet
+from overweave.projects.survey.member_health import revise_health
 from overweave.projects.survey.remote import RemoteProject
-from overweave.remote.steps import Stage
-from overweave.remote.steps.context import StepContext
+from overweave.remote.steps import Plan, RestartEngine, Stage, make_plan
 
 from .control import StartContainers, list_followers
 from .data_guard import require_valid_data
-from .members import examine_sets, is_healthy, is_starting, survey_readiness
+from .members import examine_sets, is_healthy, is_starting, make_wait, plan_stop_wait
 
 Projects = Mapping[str, States]
 
 
-@frozen
-class AwaitRecovery(AwaitMembers):
-    """The wait of a runbook, which has no option for its length."""
-
-    def run(self, context: StepContext) -> None:
-        try:
-            super().run(context)
-        except OverweaveError as e:
-            e.message = e.message.replace(" (--timeout)", "")
-            raise
-
-
 def survey_answering_projects(session: Session) -> Projects:
     """Return the projects of `up` on the hosts whose engines answer. The members of the others are away."""
-    return {name: states for name, states in survey_fleet(session)[0].items() if is_deployed(states)}
-
-
-def _plan_wait(
-    session: Session,
-    project: str,
-    awaited: Sequence[Member],
-    why: str,
-    *,
-    stopping: Sequence[Member] = (),
-    away: Sequence[Member] = (),
-) -> Stage:
-    start_period, listening = survey_readiness(session, project, awaited)
-    host, seconds = (stopping or awaited)[0][1], WAIT_SECONDS + start_period
-    step = AwaitRecovery(host, why, RemoteProject(project), awaited, seconds, listening, stopping, away)
-    return Stage("health", (step,))
+    return {
+        name: revise_health(session, name, states, find_placement(states)["members"])
+        for name, states in survey_fleet(session)[0].items()
+        if is_deployed(states)
+    }
 
 
 def order_sick_first(projects: Projects, hosts: Iterable[str]) -> list[str]:
@@ -68,18 +43,22 @@ def order_sick_first(projects: Projects, hosts: Iterable[str]) -> list[str]:
     return sorted(hosts, key=lambda host: host not in sick)
 
 
-def plan_fellow_waits(session: Session, projects: Projects, host: str) -> Iterator[Stage]:
-    """Yield the waits for the sets that are about to lose a host's members. They ask for consent if another
-    member is away. A set that is all on that host has no fellow to wait for."""
+def plan_fellow_waits(session: Session, projects: Projects, *hosts: str) -> Iterator[Stage]:
+    """Yield the waits for the sets that are about to lose the members of some hosts. A set that is all on one
+    host has no fellow to wait for."""
     for project, states in projects.items():
         for found in examine_sets(states):
-            alive = [*found.healthy, *found.starting]
-            stopping = [member for member in alive if member[1] == host]
-            fellows = [member for member in found.members if member[1] != host]
-            if stopping and fellows:
-                away = [member for member in fellows if member not in alive]
-                why = "a set loses one member at a time"
-                yield _plan_wait(session, project, alive, why, stopping=stopping, away=away)
+            if len({host for _, host in found.members}) > 1:
+                leaving = [member for member in found.members if member[1] in hosts]
+                yield from (
+                    Stage("health", (wait,)) for wait in plan_stop_wait(session, project, found, leaving)
+                )
+
+
+def plan_waits_for_engines(session: Session, plan: Plan) -> Plan:
+    """Return the waits that must precede a plan which may restart engines."""
+    hosts = [step.host for step in plan.steps if isinstance(step, RestartEngine)]
+    return make_plan(*plan_fellow_waits(session, survey_answering_projects(session) if hosts else {}, *hosts))
 
 
 def plan_recovery(session: Session, projects: Projects, host: str = "") -> Iterator[Stage]:
@@ -92,7 +71,8 @@ def plan_recovery(session: Session, projects: Projects, host: str = "") -> Itera
             if found.healthy and host in states:
                 awaited += ((name, h) for name, h in found.members if h == host and states[h].runs(name))
         if awaited:
-            yield _plan_wait(session, project, [*dict.fromkeys(awaited)], "they have to be back")
+            wait = make_wait(session, project, [*dict.fromkeys(awaited)], "they have to be back")
+            yield Stage("health", (wait,))
 
 
 def _list_checked(states: States) -> Iterator[Member]:

@@ -7,11 +7,27 @@ from typing import NamedTuple
 
 from overweave.agent.model.members import list_members
 from overweave.agent.project.readiness.members import describe_readiness
+from overweave.core.errors import OverweaveError
+from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.fleet.session import Session
-from overweave.projects.steps.members import Member
+from overweave.projects.steps.members import AwaitMembers, Member
+from overweave.projects.steps.services import WAIT_SECONDS
 from overweave.projects.survey.facts import HostState, States, find_placement
 from overweave.projects.survey.remote import RemoteProject
+from overweave.remote.steps.context import StepContext
+
+
+@frozen
+class AwaitRecovery(AwaitMembers):
+    """The wait of a task that has no option for its length."""
+
+    def run(self, context: StepContext) -> None:
+        try:
+            super().run(context)
+        except OverweaveError as e:
+            e.message = e.message.replace(" (--timeout)", "")
+            raise
 
 
 class SetHealth(NamedTuple):
@@ -69,3 +85,29 @@ def survey_readiness(session: Session, project: str, running: Collection[Member]
         start_period=max((found["start_period"] for found in answers.values()), default=0),
         listening=sorted({service for service, _ in running} - silent),
     )
+
+
+def make_wait(
+    session: Session,
+    project: str,
+    awaited: Sequence[Member],
+    why: str,
+    *,
+    stopping: Sequence[Member] = (),
+    away: Sequence[Member] = (),
+) -> AwaitRecovery:
+    start_period, listening = survey_readiness(session, project, awaited)
+    host, seconds = (stopping or awaited)[0][1], WAIT_SECONDS + start_period
+    return AwaitRecovery(host, why, RemoteProject(project), awaited, seconds, listening, stopping, away)
+
+
+def plan_stop_wait(
+    session: Session, project: str, found: SetHealth, leaving: Collection[Member]
+) -> Iterator[AwaitRecovery]:
+    """Yield the wait before some members of a set stop together, unless none of them serves."""
+    alive = [*found.healthy, *found.starting]
+    if stopping := [member for member in alive if member in leaving]:
+        fellows = [member for member in alive if member not in leaving]
+        away = [member for member in found.members if member not in (*alive, *leaving)]
+        why = "a set loses one member at a time"
+        yield make_wait(session, project, fellows or stopping, why, stopping=stopping, away=away)

@@ -89,6 +89,12 @@ class SetChange:
             if (name, host) in self.leaving or (name in names and not states[host].list_containers(name))
         ]
 
+    def list_newcomers(self, starts: Collection[Member]) -> list[Member]:
+        """Return those of the ``starts`` that join a cluster whose members take turns. They may get healthy
+        only once these have their new settings."""
+        own = (member for member in starts if member[0] in self.services and self.takes_turns)
+        return [member for member in own if member not in self.needed]
+
     def plan_wait(self, stopping: Sequence[Member], done: Collection[Member]) -> Iterator[AwaitMembers]:
         """Yield the step before some members stop, or without any the one after the last. The ``done`` ones
         have had their turns."""

@@ -6,11 +6,13 @@ from collections.abc import Collection, Iterable, Iterator
 from functools import cached_property
 
 from overweave.agent.model.placement import Deployment
+from overweave.agent.project.readiness.waiting import Expectation
 from overweave.agent.project.services.keeping import KeepingOrder
 from overweave.core.grouping import group_by_key
 from overweave.projects.addresses.decisions import AddressScope
 from overweave.projects.reading.model import HEALTH_CONDITION, JOB_CONDITION
 from overweave.projects.reading.updates import START_FIRST
+from overweave.projects.steps.members import Member
 from overweave.projects.steps.services import (
     AwaitServices,
     CreateServices,
@@ -79,15 +81,34 @@ class StartPlanner:
                 if turn.number:
                     next_host, _ = turn.pairs[0]
                     yield from self._revisit(turns[0].pairs, f"a crash must not reach {next_host}")
+                pilots = self._list_pilots(own, done)
                 done |= own
                 yield Stage("stop", tuple(s for pair in sorted(own) for s in self.handovers.get(pair, ())))
-                yield self._plan_turn(turn, self.starts.keys() - done)
+                yield self._plan_turn(turn, self.starts.keys() - done, pilots)
+            joining = ((host, name) for name, host in wave if (host, name) in self._newcomers)
+            yield Stage("health", tuple(self._await(pair for pair in joining if pair in self._awaited)))
         pairs = [(host, name) for name, host in self.starts]
         yield Stage("health", tuple(self._await(pair for pair in pairs if pair not in self._awaited)))
         for found in sets:
             if found.takes_turns and found.needed[1:]:
                 yield Stage("members", tuple(found.plan_wait((), done)))
         yield from self._revisit(pairs, "a release that has crashed does not count")
+
+    def _list_pilots(self, turn: Collection[Member], done: Collection[Member]) -> list[Member]:
+        """Return the members of a turn that are the first of their set to get a release, before another
+        stops for it."""
+        pilots: list[Member] = []
+        for found in (found for found in self.updates.sets if found.takes_turns):
+            renewed = {*found.starting, *found.stopping}
+            if renewed.isdisjoint(done) and {*found.stopping}.difference(turn):
+                pilots += renewed.intersection(turn)
+        return pilots
+
+    @cached_property
+    def _newcomers(self) -> set[tuple[str, str]]:
+        """The hosts and services that join a set. Nobody waits for them before their wave has ended."""
+        sets = self.updates.sets
+        return {(host, name) for found in sets for name, host in found.list_newcomers(self.starts)}
 
     @cached_property
     def _awaited(self) -> set[tuple[str, str]]:
@@ -97,7 +118,8 @@ class StartPlanner:
         awaited = {(name, host) for name, host in self.starts if name in self.updates.strategies}
         for found in self.updates.sets:
             if found.takes_turns:
-                awaited = awaited.difference(found.needed).union(found.starting, found.stopping)
+                awaited.difference_update(found.needed, found.list_newcomers(self.starts))
+                awaited.update(found.starting, found.stopping)
             elif not found.is_serving and found.services[1:]:
                 awaited -= {*found.needed}
         return {(host, name) for name, host in self.starts if (name, host) in awaited or name in needed}
@@ -110,7 +132,7 @@ class StartPlanner:
         data_hosts = {host for name, host in self.starts if name in writers and not self.hosts[name][1:]}
         return Lookout(self.bundle.remote, expectations, self.intent.seconds, data_hosts)
 
-    def _plan_turn(self, turn: Turn, later: Collection[tuple[str, str]]) -> Stage:
+    def _plan_turn(self, turn: Turn, later: Collection[tuple[str, str]], pilots: Collection[Member]) -> Stage:
         """Return the stage in which each host of a turn gets the mounted files, starts, and waits. The
         ``later`` services and hosts have yet to get their turns."""
         steps: list[Step] = []
@@ -118,7 +140,8 @@ class StartPlanner:
             steps += self.files.copy_mounted_files(host, names)
             if due := [name for name in names if self.starts[name, host] != UNCONFIRMED]:
                 steps.append(self._start(host, due, [name for name, at in later if at == host]))
-        steps += self._await(pair for pair in turn.pairs if pair in self._awaited)
+        awaited = self._awaited - self._newcomers
+        steps += self._await((pair for pair in turn.pairs if pair in awaited), pilots)
         return Stage(" + ".join(dict.fromkeys(name for _, name in turn.pairs)), tuple(steps))
 
     def _plan_delay(self, turn: Turn) -> Stage:
@@ -186,18 +209,17 @@ class StartPlanner:
         """Return the services that come back to a host after its drain, or after a change that has failed."""
         return names if host in self.intent.reopened and not self.intent.restore else []
 
-    def _await(self, pairs: Iterable[tuple[str, str]]) -> Iterator[Step]:
+    def _await(self, pairs: Iterable[tuple[str, str]], pilots: Collection[Member] = ()) -> Iterator[Step]:
         for host, names in group_by_key(pairs).items():
-            expectations = {name: self.updates.describe_expectation(name) for name in names}
+            expectations = {name: self._describe_expectation(name, host) for name in names}
+            monitors = {name: self._choose_monitor(name, is_pilot=(name, host) in pilots) for name in names}
             yield AwaitServices(
                 host,
                 "a failure stops the run",
                 self.bundle.remote,
                 expectations,
                 self.intent.seconds,
-                monitors={
-                    n: seconds for n in names if (seconds := self.updates.choose_monitor(n)) is not None
-                },
+                monitors={name: seconds for name, seconds in monitors.items() if seconds is not None},
                 former=list_container_ids(self.states, [(host, name) for name in names]),
                 rolled=[n for n in names if (host, n) not in self.removed and self.updates.rolls(n, host)],
                 lookout=self._lookout,
@@ -205,6 +227,18 @@ class StartPlanner:
                 if any(self._has_other_containers(name, host) for name in names)
                 else None,
             )
+
+    def _describe_expectation(self, name: str, host: str) -> Expectation:
+        expectation = self.updates.describe_expectation(name)
+        return expectation._replace(may_crash=True) if (host, name) in self._newcomers else expectation
+
+    def _choose_monitor(self, name: str, *, is_pilot: bool) -> float | None:
+        """Return for how long a host's new containers are watched. A first replica is seen until Docker's
+        check and for a drain after it. A first member gets two drains, since no predecessor stands by."""
+        seconds = self.updates.choose_monitor(name)
+        if seconds is None or not is_pilot or self.intent.watch or self.intent.target:
+            return seconds
+        return max(seconds, 2 * self.intent.drain)
 
     def _has_other_containers(self, name: str, host: str) -> bool:
         """Return whether a service may serve elsewhere while a container of it starts on a host."""

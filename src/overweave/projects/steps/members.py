@@ -24,12 +24,12 @@ def describe_members(members: Iterable[Member]) -> str:
 
 @frozen
 class AwaitMembers(ProjectStep):
-    """Wait until all ``members`` are healthy at one time. It works on all their hosts, and is listed under
-    one.
+    """Wait until all ``members`` pass their health checks at one time. It works on all their hosts, and is
+    listed under one.
 
     - ``listening``: the services that must take connections, unless they have a health check.
     - ``stopping``: the healthy members that stop next.
-    - ``away``: their fellows that won't serve meanwhile. With any, the user is asked.
+    - ``away``: their fellows that won't serve meanwhile. With any, the run needs --risk-quorum.
     """
 
     members: Sequence[Member]

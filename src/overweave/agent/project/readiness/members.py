@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING, TypedDict
 
 from overweave.agent.model.needs import MEMBER
-from overweave.agent.project.base.frames import Failure
+from overweave.agent.project.base.frames import BUSY, Failure, send_frame
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.state import get_label
 from overweave.agent.project.containers.ports import is_listening
 
-from .waiting import Expectation, await_container, is_ready_now
+from .health_checks import HealthCheck
+from .waiting import Expectation, await_container, is_ready_now, read_log
 
 if TYPE_CHECKING:
     from collections.abc import Collection
+
+RETRY_SECONDS = 1
 
 
 class ReadinessReport(TypedDict):
@@ -37,11 +41,26 @@ def describe_readiness(project: HostProject, services: Collection[str]) -> Readi
     )
 
 
+def list_failing_containers(project: HostProject, ids: Collection[str]) -> list[str]:
+    """Run the health checks of some containers, and return those that fail twice in a row."""
+    failing = []
+    for container in filter(None, (project.engine.get(f"/containers/{key}/json") for key in ids)):
+        if not _passes(check := HealthCheck(container)):
+            time.sleep(RETRY_SECONDS)
+            failing += [] if _passes(check) else [container["Id"]]
+    return failing
+
+
+def _passes(check: HealthCheck) -> bool:
+    """Run a health check, and return whether it has passed, or there is none."""
+    return check.run_if_due(pause=0) or not check.failures
+
+
 def await_members(
     project: HostProject, services: Collection[str], listening: Collection[str], seconds: float
 ) -> bool:
-    """Wait until all containers of some services are healthy, and return whether they were at once. Raises
-    `Failure` with the log of one that is not.
+    """Wait until all containers of some services are healthy, and pass their checks now. Return whether they
+    did at once. Raises `Failure` with the log of one that does not.
 
     A container without a health check must run, and take connections if its service is among the
     ``listening`` ones.
@@ -55,4 +74,20 @@ def await_members(
         if not is_ready_now(project, entry["Id"], service, expectation, service in listening):
             were_healthy = False
             await_container(project, entry["Id"], service, expectation, seconds, service in listening)
+        were_healthy &= _await_pass(project, entry["Id"], service, seconds)
     return were_healthy
+
+
+def _await_pass(project: HostProject, container_id: str, service: str, seconds: float) -> bool:
+    """Run a container's health check until it passes, and return whether it did at once. Raises `Failure`."""
+    if not (container := project.engine.get(f"/containers/{container_id}/json")):
+        raise Failure(f"service {service} was removed")
+    check, end, is_first_try = HealthCheck(container), time.monotonic() + seconds, True
+    while not _passes(check):
+        if time.monotonic() > end:
+            message = f"service {service} fails its health check after {seconds:g} s (--timeout)"
+            raise Failure(message, read_log(container, check))
+        send_frame(BUSY, f"waiting: {service} fails its health check")
+        is_first_try = False
+        time.sleep(RETRY_SECONDS)
+    return is_first_try
