@@ -182,6 +182,7 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> tuple
                 forced=project.forced,
                 spreads=project.spreads,
                 members=project.source.members,
+                detours=project.source.detours,
                 drops_settings=project.drops_settings,
             )
             orders.append(Order(bundle, intent, project.source.is_named_by_user))
@@ -246,6 +247,8 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
         neighbours = [other.bundle.name for other in others]
         outlook = find_outlook(session, order.bundle, states, order.intent)
         around = Surroundings(compose, session.fleet.images, neighbours, outlook=outlook, addresses=addresses)
+        if monitor := session.fleet.monitor:
+            around = replace(around, has_detours=monitor.on and monitor.detours)
         if not any(state.containers or state.record["placement"]["serial"] for state in states.values()):
             around = replace(around, namesake=_find_namesake(session, order, states, neighbours))
             unheard_of += _list_unanswered(order.bundle, order.intent.choices)
