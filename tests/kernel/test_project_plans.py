@@ -67,7 +67,7 @@ def test_start_update_rollback_and_drain_of_20_services_each_fit_two_screens(sho
 
     shop.write_release(2)
     updated = shop.preview_shortly("up")
-    assert "proxy (it publishes a fixed port)" in updated
+    assert "proxy (it publishes a fixed port" in updated
     assert "because proxy has other files" in updated
     shop.type("up")
     assert "update proxy" in shop.preview_shortly("rollback")
@@ -105,3 +105,22 @@ def test_one_run_names_each_missing_thing_once(shop):
         "services metrics, postgres, rabbitmq and 17 more need the external volume certs, which a, b, c lack",
         "b: service search needs the external volume models, which the host lacks",
     ]
+
+
+def test_obstacles_of_20_services_as_vendors_write_them_fit_two_screens(shop):
+    def write_like_a_vendor(project):
+        for number, name in enumerate(APPLICATION):
+            service = project["services"][name]
+            service.pop("healthcheck", None)
+            service |= {"container_name": f"my-{name}", "volumes": [f"./{name}:/{name}/uploads"]}
+            service["ports"] = [f"{9000 + number}:80"] * (number % 2)
+
+    shop.write_release(1, write_like_a_vendor)
+    shop.type("up")
+    shop.write_release(2, write_like_a_vendor)
+    updated = shop.preview_shortly("up")
+    assert "(each has a `container_name`, publishes a fixed port, has data" in updated
+    assert (updated.count("in place of `container_name`"), "--verbose says how to start" in updated) == (
+        3,
+        True,
+    )

@@ -6,8 +6,12 @@ import json
 import re
 
 import pytest
+import yaml
+from tests.lab.differential import clients
 from tests.lab.marks import CURRENT
 from tests.lab.projects import SERVER, Project, create_project_bed
+from tests.lab.test_addresses import PROXY, Site
+from tests.lab.test_up import load_clients
 from tests.large_project import PLACES, STORES, describe_files, require_two_screens
 
 pytestmark = pytest.mark.lab
@@ -29,6 +33,29 @@ services:
     ports: ["9001-9002:80"]
     deploy: {replicas: 2}
     healthcheck: {test: "wget -qO- 127.0.0.1/hostname", interval: 1s}
+"""
+SLOW_SERVER = "sh -c 'sleep 3; echo $$TEXT > /www/index.html; exec httpd -f -p 8000 -h /www'"
+VENDORS_BLOG = f"""\
+services:
+  wordpress:
+    image: {clients.IMAGE}
+    container_name: wp-app
+    restart: always
+    command: {SLOW_SERVER}
+    stop_signal: KILL
+    environment: {{TEXT: "web-${{WEB}}"}}
+    ports: ["80:8000"]
+    volumes: ["uploads:/www/uploads", /www/plugins]
+volumes: {{uploads: {{}}}}
+"""
+CHECKED_APP = f"""\
+services:
+  app:
+    image: {clients.IMAGE}
+    command: httpd -f -h /etc
+    stop_signal: KILL
+    environment: {{V: "1"}}
+    healthcheck: {{test: "wget -qO- 127.0.0.1/hostname", interval: 1s}}
 """
 
 
@@ -62,7 +89,7 @@ def test_plans_of_20_services_fit_two_screens(hosts):
     require_two_screens(drop_warnings(shop.up(*shop.place(**PLACES), seconds=600).ok().out))
     shop.write(describe_files(2, hosts.image, is_built=True))
     update = preview(shop)
-    assert ("shop-scheduler-1" in update, "proxy (it publishes a fixed port)" in update) == (True, True)
+    assert ("shop-scheduler-1" in update, "proxy (it publishes a fixed port" in update) == (True, True)
 
 
 def test_adoption_ends_as_it_was_planned(hosts):
@@ -115,3 +142,67 @@ def test_plans_warn_of_what_needs_a_single_host(hosts):
         shown = tools.fab(*words).ok().out
         assert "service cache publishes a port on 172.28.0.1, the gateway of tools_default" in shown
         assert "did you mean `interval`?" in shown
+
+
+@pytest.fixture(params=["swarm", "routed"])
+def fleet(request, tmp_path):
+    with create_project_bed(CURRENT, tmp_path) as bed:
+        load_clients(bed)
+        addresses = ",".join(str(host.address) for host in bed.hosts)
+        bed.run("deploy-overlay", "-H", addresses, f"--backend={request.param}", "--yes").ok()
+        yield bed
+
+
+def read_words(result):
+    print(result.out)
+    return " ".join(result.ok().out.split())
+
+
+def test_printed_lines_give_a_vendors_service_an_update_without_downtime(fleet):
+    blog = Site(fleet, "blog")
+    blog.write({"compose.yaml": VENDORS_BLOG})
+    blog.write_versions(1, 1)
+    blog.up().ok()
+    blog.on(1, "docker exec wp-app sh -c 'echo kept | tee /www/uploads/a > /www/plugins/b'")
+    blog.write_versions(2, 1)
+    plan = read_words(blog.up("--dry-run"))
+    assert (
+        "down for a moment: wordpress (it has a `container_name`, publishes a fixed port, has an anonymous "
+        "volume, has data and has no health check)"
+    ) in plan
+
+    remedy = plan.partition("to start wordpress first: ")[2]
+    project = yaml.safe_load(VENDORS_BLOG)
+    wordpress = project["services"]["wordpress"]
+    for line in re.findall(r"`(\w+: \{.*?)`", remedy):
+        wordpress |= yaml.safe_load(line)
+    assert "in place of `container_name`; its `ports:` on a proxy" in remedy
+    assert "a named volume at /www/plugins, with `--move-data` once" in remedy
+    del wordpress["container_name"], wordpress["ports"]
+    wordpress["volumes"][1], project["volumes"]["plugins"] = "plugins:/www/plugins", {}
+    proxy = PROXY.replace("DEPENDS", "depends_on: [wordpress]").replace("//web:", "//wp-app:")
+    front = yaml.safe_load("services:\n" + proxy.replace("//admin:", "//wordpress:"))
+    project["services"]["proxy"] = front["services"]["proxy"] | {"ports": ["80:80"]}
+    blog.write({"compose.yaml": json.dumps(project | {"configs": front["configs"]})})
+    read_words(blog.up("--move-data"))
+    blog.await_pages("web-2", "web-2")
+
+    with blog.count_answers() as answers:
+        blog.write_versions(3, 1)
+        assert "updated without downtime: wordpress" in read_words(blog.up("--drain=1"))
+    assert answers.keys() == {"web-2", "web-3"}, answers
+    assert blog.on(1, "curl -s 127.0.0.1/uploads/a 127.0.0.1/plugins/b").split() == ["kept", "kept"]
+
+
+def test_adoption_promises_no_update_without_downtime_while_it_changes_the_network(fleet):
+    site = Project(fleet, "site")
+    site.write({"compose.yaml": CHECKED_APP})
+    fleet.machine("cp", "-r", str(site.folder), f"/proc/{fleet.hosts[1].pid}/root/mnt/")
+    site.on(2, "cd /mnt/site; docker compose up -d --wait")
+    site.write({"compose.yaml": CHECKED_APP.replace('"1"', '"2"')})
+    for words in (["--dry-run"], []):
+        said = read_words(site.up(*words))
+        assert "down for a moment: app (its network changes)" in said
+        assert "without downtime" not in said
+    site.write({"compose.yaml": CHECKED_APP})
+    assert "updated without downtime: app" in read_words(site.up("--dry-run"))

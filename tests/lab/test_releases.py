@@ -117,7 +117,10 @@ def test_services_that_stop_first_are_restored_unless_they_have_data(hosts):
         {"start": "echo no such table; exit 4", "web/index.html": "2", ".env": "DB=2\nWORKER=2\nPASSWORD=b\n"}
     )
     failed = shop.up()
-    assert "down for a moment: db (it has data), web (it publishes a fixed port)" in failed.out
+    assert (
+        "down for a moment: db (it has data and has no health check), web (it publishes a fixed port and "
+        "has no health check)"
+    ) in " ".join(failed.out.split())
     assert "no such table" in failed.said
     assert "db stays at the new version" in failed.said
     assert [read_variable(shop, 1, "db"), read_variable(shop, 2, "worker")] == ["2", "1"]

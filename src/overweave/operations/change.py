@@ -23,6 +23,7 @@ from overweave.projects.change.data_questions import read_new_volumes
 from overweave.projects.change.failure import DescribeStranded, undo_failure
 from overweave.projects.change.held_files import check_held_files
 from overweave.projects.change.model import Change, Checkout, Kept, Networks
+from overweave.projects.change.network_stops import add_network_stops
 from overweave.projects.change.plan import ChangePlan, Order, list_away, plan_change, read_orders
 from overweave.projects.change.rounds import Round, plan_round
 from overweave.projects.change.verdict import check_result
@@ -102,7 +103,7 @@ class ChangeProjects(Operation[PlannedChange, ChangeResult]):
         networks = plan_network_work(session, planned)
         return Proposal(
             Plan(networks.plan.stages + planned.plan.stages),
-            PlannedChange(first, networks),
+            PlannedChange(first._replace(whole=add_network_stops(planned, networks.plan)), networks),
             change.question if any(project.changes for project in planned.projects) else "",
             networks.findings,
             aftercare=NO_AFTERCARE,

@@ -87,7 +87,7 @@ def list_data_obstacles(kept: Sequence[KeptData]) -> Iterator[Obstacle]:
     destroy a database, so there is no remedy for what looks like one."""
     if mounted := [data for data in kept if data.kind != LAYER]:
         places = " and ".join(dict.fromkeys(data.target for data in mounted if data.target)) or "its data"
-        sharing = f"two containers may write to {places} at once, which destroys a database"
+        sharing = f"two containers may write to {places} at once (never for a database)"
         yield Obstacle("it has data", condition="" if any(map(_looks_like_database, mounted)) else sharing)
     for data in kept:
         if data.kind == LAYER:
@@ -162,5 +162,5 @@ def choose_move_strategy(bundle: Bundle, states: States, name: str) -> Strategy:
         return Strategy(order, () if order == START_FIRST else (SAYS_SO,))
     # It may be a scheduler, and has no caller who would gain from an overlap.
     if not any(name in state.listening for state in states.values()):
-        return Strategy(STOP_FIRST, (HAS_NO_PORT,))
+        return Strategy(STOP_FIRST, (Obstacle(HAS_NO_PORT.why),))
     return Strategy(START_FIRST)

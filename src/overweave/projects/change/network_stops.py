@@ -1,0 +1,42 @@
+"""Corrects what the projects' plans promise by what the steps for their networks do first. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from overweave.projects.planning.model import ProjectPlan
+from overweave.projects.reading.model import Obstacle
+from overweave.remote.steps import Plan
+from overweave.remote.steps.endpoints import DetachContainer
+
+from .plan import ChangePlan
+
+NETWORK_CHANGE = Obstacle("its network changes")
+
+
+def add_network_stops(planned: ChangePlan, networks: Plan) -> ChangePlan:
+    """Return a plan in which no service that the ``networks`` take down is updated without downtime."""
+    disturbed = {*_list_disturbed(networks)}
+    return replace(planned, projects=[_correct_strategies(p, disturbed) for p in planned.projects])
+
+
+def _list_disturbed(networks: Plan) -> Iterator[tuple[str, str]]:
+    """Yield the host and the name of each container that is stopped or disconnected."""
+    for step in networks.steps:
+        names = [step.container] if isinstance(step, DetachContainer) else step.restarts
+        yield from ((step.host, name) for name in names)
+
+
+def _correct_strategies(project: ProjectPlan, disturbed: set[tuple[str, str]]) -> ProjectPlan:
+    down = {
+        container.service
+        for host, state in project.states.items()
+        for container in state.containers
+        if container.is_running and (host, container.name) in disturbed
+    }
+    strategies = {
+        name: found.add_obstacles([NETWORK_CHANGE]) if name in down and found.starts_first else found
+        for name, found in project.strategies.items()
+    }
+    return replace(project, strategies=strategies, in_turns={*project.in_turns} - down)
