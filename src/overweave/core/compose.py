@@ -8,7 +8,7 @@ from dataclasses import field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from .declared_networks import WantedNetwork
+from .declared_networks import TrustedRanges, WantedNetwork
 from .frozen import frozen
 from .names import is_valid_swarm_name
 
@@ -27,10 +27,11 @@ class WantedVisits:
 @frozen
 class ListedMembers:
     """What an entry of the inventory says about clusters: their ``sets`` of services, and the ``exceptions``
-    that only look like members."""
+    that only look like members. An option, and not the inventory, has named the ``told`` ones among them."""
 
     sets: tuple[tuple[str, ...], ...] = ()
     exceptions: tuple[str, ...] = ()
+    told: tuple[str, ...] = ()
 
 
 @frozen
@@ -149,6 +150,7 @@ class ComposeProject:
     - ``host_calls``: what works only if something answers on a service's own host.
     - ``creatable``: the external networks that a run creates if no host has a network of their name.
     - ``pinned``: the services whose containers get pins if a run moves them to a new network.
+    - ``trusted``: by network, the ranges in its services' settings, if a run may have to choose a subnet.
     """
 
     name: str
@@ -163,6 +165,7 @@ class ComposeProject:
     host_calls: tuple[HostCall, ...] = field(default=(), compare=False)
     creatable: tuple[str, ...] = field(default=(), compare=False)
     pinned: tuple[str, ...] = field(default=(), compare=False)
+    trusted: Mapping[str, tuple[TrustedRanges, ...]] = field(default_factory=dict, compare=False, repr=False)
 
     @property
     def routed_feature(self) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field
 from ipaddress import IPv4Address, IPv4Network, IPv6Network
+from typing import NamedTuple
 
 from .frozen import frozen
 
@@ -59,6 +60,14 @@ class WantedAttachment:
     address: str = ""
 
 
+class TrustedRanges(NamedTuple):
+    """The ranges of addresses in one setting of a service, such as its trusted proxies. The ``name`` is as in
+    "the variable PROXIES of web"."""
+
+    name: str
+    ranges: tuple[IPv4Network, ...]
+
+
 @frozen
 class WantedNetwork:
     """A Docker network as the inventory or a Compose file declares it.
@@ -76,6 +85,7 @@ class WantedNetwork:
     - ``fixed``: the static addresses of a Compose file's services, or of the containers that it adopts.
     - ``kept``: whether the network is only wanted because it exists. Its settings are then not compared.
     - ``shrinks``: whether it is to be replaced if its MTU exceeds what the main network allows.
+    - ``trusted``: the settings whose ranges must hold a subnet that we choose.
     """
 
     name: str
@@ -97,6 +107,7 @@ class WantedNetwork:
     fixed: tuple[IPv4Address, ...] = ()
     kept: bool = False
     shrinks: bool = False
+    trusted: tuple[TrustedRanges, ...] = field(default=(), compare=False, repr=False)
 
     @property
     def project(self) -> str:

@@ -22,6 +22,7 @@ from overweave.projects.change.networks import (
     list_summaries,
     plan_shutting_out,
     require_fitting_fleet,
+    require_kept_reliance,
     require_readmitted_hosts,
     warn_of_small_networks,
 )
@@ -115,6 +116,7 @@ def _make_deployment(planned: ChangePlan) -> Deploy:
 
 def _check_network_plan(session: Session, planned: ChangePlan, plan: Plan) -> None:
     require_fitting_fleet(planned, session.found)
+    require_kept_reliance(planned, session.found, plan)
     warn_of_small_networks(session, planned, plan)
 
 

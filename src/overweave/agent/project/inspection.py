@@ -15,6 +15,7 @@ from overweave.agent.model.host_health import HostHealth
 from overweave.agent.model.mount_paths import locate_mount
 from overweave.agent.model.needs import HostImage, Inputs, Needs, Ports
 from overweave.agent.model.placement import ProjectRecord
+from overweave.agent.model.reliance import Reliance
 from overweave.agent.model.service_container import ServiceContainer
 from overweave.agent.model.visits import VisitOrder
 from overweave.agent.project.addresses.requests import list_addressed_projects, survey_addresses
@@ -36,6 +37,7 @@ from overweave.agent.project.containers.ports import (
     is_listening,
     list_missing_addresses,
 )
+from overweave.agent.project.containers.reliance import inspect_reliance
 from overweave.agent.project.data.adopted_mounts import WantedMounts, adopt_mounts
 from overweave.agent.project.data.contents import DataReport
 from overweave.agent.project.data.reports import WantedData, inspect_all_data, observe_own_data
@@ -95,6 +97,7 @@ class ProjectReport(NeedsReport):
     drain: Drain | None
     has_files: bool
     addresses: AddressSurvey
+    reliance: Reliance
 
 
 def survey_projects(
@@ -196,6 +199,7 @@ def inspect_project(
         "drain": read_drain(project),
         "has_files": bool(project.manifest),
         "addresses": survey_addresses(project, networks),
+        "reliance": inspect_reliance(project, entries),
         **_inspect_needs(project, **needs),
     }
 

@@ -22,6 +22,7 @@ from overweave.core.findings import Finding, error, findings_to_refusals
 from overweave.core.model import VXLAN_OVERHEAD
 from overweave.fleet.interface.backend import PerHostNetworks
 from overweave.network.underlay.free_subnets import find_free_overlay_subnet
+from overweave.network.underlay.trusted_subnets import choose_trusted_subnet
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import abbreviate_names
 
@@ -212,6 +213,7 @@ def _design_segment(
     _refuse_unsupported(facts, network)
     # Room for twice as many hosts.
     blocks = 2 * max(config.members).number
+    chosen_length = BLOCK_LENGTH - (max(blocks, MIN_CHOSEN_BLOCKS) - 1).bit_length()
     if network.subnets:
         subnet = network.subnets[0].subnet
         pool = next(iter(network.subnets[0].ranges.values()), subnet)
@@ -219,8 +221,9 @@ def _design_segment(
         length = max(min(max(length, SHORTEST_BLOCK_LENGTH), LONGEST_BLOCK_LENGTH), pool.prefixlen)
     elif former:
         subnet, pool, length = IPv4Network(former.subnet), IPv4Network(former.pool), former.length
-    elif free := find_free_overlay_subnet(
-        facts, BLOCK_LENGTH - (max(blocks, MIN_CHOSEN_BLOCKS) - 1).bit_length(), taken
+    elif free := (
+        choose_trusted_subnet(facts, network, chosen_length, taken)
+        or find_free_overlay_subnet(facts, chosen_length, taken)
     ):
         subnet, pool, length = free, free, BLOCK_LENGTH
     else:

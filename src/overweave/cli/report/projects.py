@@ -13,11 +13,13 @@ from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line, to_safe_text
 from overweave.core.wording import format_count, join_first_items
+from overweave.projects.check.survival import foresee_survival
 from overweave.projects.planning.outcomes import FILE_STATES, UNCHANGED, Outcomes
 from overweave.projects.planning.starts import ADOPTED, NEW_HERE
 from overweave.projects.survey.facts import States, find_differing_replicas, find_placement
 
 from .serialise import JsonObject
+from .survival import render_survivals
 from .terminal import HANGING_INDENT, HangingLine, create_plain_table, limit_width, summarize
 from .truncation import MAX_HOSTS_LENGTH, format_host_names, summarize_hosts
 
@@ -121,6 +123,7 @@ def render_placements(projects: Sequence[ProjectPlan]) -> Iterator[RenderableTyp
             hosts = format_host_names(place.hosts)
             table.add_row(Text(", ".join(names)), Text(hosts), Text(place.why, style="dim"))
         yield from (Text(), limit_width(table))
+        yield from render_survivals([foresee_survival(project)] if project.is_spread else [])
         yield from _render_notes(project, explains=True)
     yield from _render_empty_hosts(projects)
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from ipaddress import IPv4Address
 
 from overweave.agent.model.policy import PROJECT_LABEL
+from overweave.core.compose import ComposeProject
 from overweave.core.declared_networks import (
     BRIDGE,
     EXTERNAL_LABEL,
@@ -19,6 +20,7 @@ from overweave.core.errors import Refused
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.network.engines.engine_defaults import get_default_option_keys
 from overweave.network.planning.network_diff import DERIVED_BRIDGE_OPTIONS, IPV6_OPTION
+from overweave.network.underlay.trusted_subnets import select_trusting
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
@@ -74,6 +76,18 @@ def keep_fixed_addresses(
             subnets = tuple(Subnet(subnet, subnet[1]) for subnet in parse_ipv4_subnets(bridge.subnets))
             network = replace(network, subnets=network.subnets or subnets, fixed=(*network.fixed, *fixed))
     return network
+
+
+def keep_trusted_ranges(
+    network: WantedNetwork, facts: FleetFacts, projects: Iterable[ComposeProject]
+) -> WantedNetwork:
+    """Return a network with the projects' settings that trust the addresses of the bridges which it adopts,
+    or those that it would have on one host."""
+    if not (settings := [found for project in projects for found in project.trusted.get(network.name, ())]):
+        return network
+    bridges = _find_bridges(facts, network).values()
+    former = [subnet for bridge in bridges for subnet in parse_ipv4_subnets(bridge.subnets)]
+    return replace(network, trusted=select_trusting(settings, former))
 
 
 def _find_bridges(facts: FleetFacts, network: WantedNetwork) -> dict[str, NetworkFact]:

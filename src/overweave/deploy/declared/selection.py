@@ -24,7 +24,7 @@ from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
 
-from .adoption import describe_external_network, keep_fixed_addresses
+from .adoption import describe_external_network, keep_fixed_addresses, keep_trusted_ranges
 from .substitutes import require_valid_external_name
 
 
@@ -105,7 +105,8 @@ def add_selected_networks(
         keep_fixed_addresses(network, facts, on_hosts) if on_hosts and name not in spanning else network
         for name, network in wanted.items()
     )
-    return facts.with_fleet(replace(fleet, networks=tuple(networks))), notes
+    trusted = tuple(keep_trusted_ranges(network, facts, selection.projects) for network in networks)
+    return facts.with_fleet(replace(fleet, networks=trusted)), notes
 
 
 def find_absent_external_networks(facts: FleetFacts, projects: Iterable[ComposeProject]) -> set[str]:

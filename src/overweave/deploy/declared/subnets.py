@@ -27,6 +27,7 @@ from overweave.network.underlay.free_subnets import (
     find_free_pool_subnet,
     is_default_pool_taken,
 )
+from overweave.network.underlay.trusted_subnets import choose_trusted_subnet
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import CreateNetwork, Plan, RemoveNetwork, Step
 
@@ -104,7 +105,8 @@ def _choose_subnets(
 ) -> Mapping[tuple[str, str], IPv4Network]:
     """Choose free subnets for new networks where Docker's own choice could clash with addresses in use, keyed
     by (host, network name). A bridge gets the same subnet on all such hosts. The ``halved`` overlays always
-    get one, of twice the size."""
+    get one, of twice the size. Raises `Refused` if none is within the ranges that services trust."""
+    wanted = {network.name: network for network in facts.fleet.networks or ()}
     risky_hosts = gateway_bridge.find_subnet_risks(facts)
     is_pool_taken = _is_overlay_pool_taken(facts)
     chosen: dict[str, IPv4Network | None] = {}
@@ -115,10 +117,11 @@ def _choose_subnets(
     for step in steps:
         driver, taken_subnets = step.spec["Driver"], [range_ for range_ in chosen.values() if range_]
         if step.name not in chosen and step.name in halved:
+            trusted = choose_trusted_subnet(facts, wanted[step.name], length - 1, taken_subnets)
             in_pool = find_free_pool_subnet(facts, pools, length - 1, taken_subnets)
             # Where the pool has no room, the user's choice of it counts for more than the pins' half.
             is_left_to_swarm = pools and length == OVERLAY_PREFIX_LENGTH
-            chosen[step.name] = (
+            chosen[step.name] = trusted or (
                 in_pool
                 if in_pool or is_left_to_swarm
                 else find_free_overlay_subnet(facts, length - 1, taken_subnets)

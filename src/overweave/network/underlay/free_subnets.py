@@ -159,6 +159,17 @@ def find_free_pool_subnet(
     return next(filter(None, (spans.find_highest_free(pool, length) for pool in pools)), None)
 
 
+def find_free_subnet_within(
+    facts: FleetFacts, block: IPv4Network, length: int, avoid: Iterable[IPv4Network]
+) -> IPv4Network | None:
+    """Return a subnet with this prefix length in a block, outside of ``avoid``, or None if it has no room. A
+    route to a whole private range does not count, as it did not for the bridges that were there before."""
+    needed = [entry.subnet for entry in list_needed_subnets(facts) if not entry.wide]
+    used = [*avoid, *_list_network_subnets(facts)]
+    found = (AddressSpans(used, needed, w).find_highest_free(block, length) for w in CLEARANCE_PREFIXES[1:])
+    return next(filter(None, found), None)
+
+
 def _find_free_subnet(
     facts: FleetFacts,
     blocks: Sequence[IPv4Network],

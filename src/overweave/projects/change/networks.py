@@ -9,7 +9,7 @@ from shlex import quote
 
 from overweave.checks.doctor.proxies import find_shortsighted_proxies
 from overweave.core.compose import ComposeProject
-from overweave.core.declared_networks import PREDEFINED_NETWORKS
+from overweave.core.declared_networks import OVERLAY, PREDEFINED_NETWORKS, TrustedRanges
 from overweave.core.errors import ConnectionProblem, FleetError, Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.wording import join_first_items
@@ -23,7 +23,10 @@ from overweave.inventory.values import NAME_PATTERN
 from overweave.network.engines.needs import check_engine_needs
 from overweave.network.planning.fence import list_fenced_hosts
 from overweave.projects.addresses.promises import find_small_networks
+from overweave.projects.adoption.reliance import find_trusted_ranges, refuse_lost_multicast
+from overweave.projects.hosts.socket_readers import list_reader_refusals
 from overweave.projects.planning.addresses import list_pinned_services
+from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.planning.obstacles import (
     check_gateway_ports,
     find_missing_networks,
@@ -32,9 +35,9 @@ from overweave.projects.planning.obstacles import (
 from overweave.projects.planning.proxies import check_planned_proxies
 from overweave.projects.reading.model import Bundle
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan, make_plan
+from overweave.remote.steps import CreateNetwork, Plan, make_plan
 
-from .model import Networks
+from .model import Checkout, Networks
 from .plan import ChangePlan
 
 
@@ -48,9 +51,37 @@ def warn_of_small_networks(session: Session, planned: ChangePlan, plan: Plan) ->
 def list_summaries(planned: ChangePlan) -> tuple[ComposeProject, ...]:
     """Return the projects as a deployment takes them."""
     return tuple(
-        replace(bundle.summary, creatable=_list_creatable(bundle), pinned=list_pinned_services(bundle))
-        for bundle in (project.bundle for project in planned.projects)
+        replace(
+            project.bundle.summary,
+            creatable=_list_creatable(project.bundle),
+            pinned=list_pinned_services(project.bundle),
+            trusted=_find_trusted(project, replaces=planned.change.replaces_network),
+        )
+        for project in planned.projects
     )
+
+
+def _find_trusted(project: ProjectPlan, *, replaces: bool) -> dict[str, tuple[TrustedRanges, ...]]:
+    """Return the ranges in a project's settings. These are read only if it may get a new network."""
+    summary = project.bundle.summary
+    existing = {name for state in project.states.values() for name in state.addresses["networks"]}
+    is_complete = existing >= {*summary.external, *(network.name for network in summary.networks)}
+    return {} if is_complete and not replaces else find_trusted_ranges(project.bundle, project.states)
+
+
+def require_kept_reliance(planned: ChangePlan, facts: FleetFacts, networks: Plan) -> None:
+    """Raise `Refused` if `up` would take multicast or a reader of Docker's socket from a service, given the
+    plan for the ``networks``. A way back is never refused."""
+    checkouts = {found.name: found for found in planned.change.projects if isinstance(found, Checkout)}
+    projects = [] if planned.change.one_off else [p for p in planned.projects if p.name in checkouts]
+    overlays = {
+        s.name for s in networks.steps if isinstance(s, CreateNetwork) and s.spec["Driver"] == OVERLAY
+    }
+    is_first = not any(host.network(facts.fleet.network.name) for host in facts.hosts.values())
+    refusals = [*list_reader_refusals([(p.bundle, p.states, p.hosts) for p in projects])]
+    for project in (project for project in projects if not checkouts[project.name].drops_settings):
+        refusals += refuse_lost_multicast(project.bundle, project.states, overlays, is_first=is_first)
+    raise_refusals(refusals)
 
 
 def _list_creatable(bundle: Bundle) -> tuple[str, ...]:

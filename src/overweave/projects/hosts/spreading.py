@@ -15,6 +15,7 @@ from overweave.projects.survey.facts import States, find_placement
 from .members import Sets
 from .placement import NEW, Place, describe_tie
 from .replicas import choose_host_count, count_written_replicas
+from .socket_readers import find_binding_readers
 from .staying import is_published
 
 SAME_ON_ALL_HOSTS = ("/etc/localtime", "/etc/timezone")
@@ -70,6 +71,7 @@ class _Spreader:
             **self._last["services"],
             **{name: place.hosts for name, place in places.items()},
         }
+        self._readers = find_binding_readers(bundle, states, self._hosts)
 
     def spread(self) -> Spread:
         replicated, movable = list[ServiceGroup](), list[ServiceGroup]()
@@ -115,6 +117,13 @@ class _Spreader:
                 return name, "it has data there"
             if written := [data.target for data in local if data.kind == LAYER]:
                 return name, f"it has written {written[0]} there"
+            if name in self._readers:
+                found, reader = self._readers[name]
+                can_follow = found.kind and found.kind.takes_fleet_socket
+                return (
+                    name,
+                    f"{found.describe(reader)} there{', and has no fleet socket' if can_follow else ''}",
+                )
         if is_new and self._has_member(group):
             return None
         where = ", and that is the first host" if is_new else " there"

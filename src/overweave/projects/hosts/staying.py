@@ -16,6 +16,7 @@ from overweave.projects.releases.history import find_history, get_attempt
 from overweave.projects.survey.facts import HostState, States, find_placement
 
 from .host_calls import list_host_calls
+from .socket_readers import find_binding_readers
 
 PUBLISHES, CALLS = "it publishes a port", "it calls a port of its host"
 
@@ -125,6 +126,10 @@ def find_staying(staying: Staying, projects: Sequence[tuple[Bundle, States]], ho
             for call in list_host_calls(bundle)
             if call.server
         )
+        here = {name: [host] for name in bundle.services if states[host].list_containers(name)}
+        for name, (need, reader) in find_binding_readers(bundle, states, here).items():
+            if need.kind and name_service(bundle.name, name) not in staying.placed:
+                ties.append([name_service(bundle.name, name), name_service(reader.project, reader.service)])
         for name in bundle.services if staying.keeps_ports else ():
             key = name_service(bundle.name, name)
             if key not in staying.placed and (why := _find_bond(bundle, states, host, name)):

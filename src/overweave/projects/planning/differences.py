@@ -41,11 +41,14 @@ def _find_local_sockets(bundle: Bundle, places: Places, keepers: Collection[str]
             everywhere = ",".join(sorted({host for hosts in places.values() for host in hosts}))
             is_free = not service.has_fixed_address and name not in keepers
             option = f": `--place {quote(f'{bundle.name}/{name}={everywhere}')}`" if is_free else ""
+            # Visitors call the present host, so a second proxy elsewhere would not help them.
+            together = f": `--place {quote(f'{bundle.name}/{unseen[0]}={places[name][0]}')}`"
+            ways = together if service.ports else f", or run one on each host{option}"
             yield warning(
                 "placement.socket",
                 f"{name} has Docker's socket, which shows only the containers of its own host",
                 matters=f"it misses those of {join_first_items(unseen, 5)}",
-                fix=f"if it needs them, place them together, or run one on each host{option}",
+                fix=f"if it needs them, place them together{ways}",
                 host=places[name][0],
             )
 

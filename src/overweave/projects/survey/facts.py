@@ -14,6 +14,7 @@ from overweave.agent.model.mount_paths import get_relocated_paths
 from overweave.agent.model.needs import Holder, HostImage, Ports
 from overweave.agent.model.placement import Placement, ProjectRecord, RecordFields
 from overweave.agent.model.record_format import advise_on_damage, describe_damage, make_empty_record
+from overweave.agent.model.reliance import Reliance, make_empty_reliance
 from overweave.agent.model.service_container import ServiceContainer
 from overweave.agent.model.visits import VisitOrder
 from overweave.agent.project.base.records import read_drain
@@ -122,6 +123,7 @@ class HostState:
     proxy_exemptions: Sequence[str] | None = None
     has_files: bool = False
     addresses: AddressSurvey = field(default_factory=make_empty_survey, repr=False)
+    reliance: Reliance = field(default_factory=make_empty_reliance, repr=False)
     has_new_facts: bool = False
     port_holders: Sequence[tuple[Ports, Holder]] = ()
     name_holders: Mapping[str, Holder] = field(default_factory=dict)
