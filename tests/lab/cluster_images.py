@@ -37,7 +37,10 @@ PATRONI = DebianImage(
     ("patroni", "python3-etcd", "python3-psycopg2", "postgresql-17"),
     (
         *(f"{POSTGRESQL}/bin/{name}" for name in ("postgres", "initdb", "psql", "pg_ctl", "pg_isready")),
-        *(f"{POSTGRESQL}/bin/pg_{name}" for name in ("basebackup", "controldata", "rewind", "waldump")),
+        *(
+            f"{POSTGRESQL}/bin/pg_{name}"
+            for name in ("basebackup", "controldata", "dump", "rewind", "waldump")
+        ),
         *(f"{POSTGRESQL}/lib/{name}.so" for name in ("dict_snowball", "plpgsql", "libpqwalreceiver")),
         *("usr/bin/python3", "usr/lib/python3*/**/*.so"),
     ),

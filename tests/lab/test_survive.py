@@ -36,6 +36,7 @@ FLOATING_ADDRESS = f"{LAN}.100"
 PAGE = (CHECKOUT / "docs/survive.md").read_text().replace("192.0.2.100", FLOATING_ADDRESS)
 SECTIONS = {text.partition("\n")[0]: text for text in re.split(r"(?m)^##+ ", PAGE)}
 FILES = {path: text for text, path in re.findall(r"(?ms)^```\w+\n(# (\S+)\n.*?)^```$", PAGE)}
+FILE_SERVER = yaml.safe_load(SECTIONS["Uploads and sessions"].split("```")[1].removeprefix("yaml"))
 IMAGES = {"keepalived": KEEPALIVED, "nginx": NGINX, "etcd": replace(ETCD, suite="trixie"), "patroni": PATRONI}
 INSTALLATION = re.compile(r"FROM debian:13-slim AS (\w+)\nRUN apt-get update && apt-get install -y \S+ (.*)")
 PLANNED_GAP_SECONDS = 15
@@ -81,6 +82,26 @@ signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.shutdown
 server.serve_forever()
 server.server_close()
 """
+SINGLE_DATABASE = f"""\
+name: shop
+services:
+  web:
+    build: web
+    ports: ["80:8000"]
+    environment: {{PGHOST: db, PGUSER: postgres}}
+    volumes: ["uploads:/uploads"]
+  db:
+    image: {PATRONI.name}
+    user: nobody
+    stop_signal: INT
+    command: >-
+      sh -ec 'initdb --no-sync -U postgres /tmp/data; echo host all all all trust >> /tmp/data/pg_hba.conf;
+      exec postgres -D /tmp/data -h 0.0.0.0'
+    volumes: ["data:/tmp"]
+    healthcheck: {{test: pg_isready -h 127.0.0.1, interval: 2s, start_period: 2m}}
+volumes: {{uploads: , data: }}
+"""
+"""The shop before it follows the page."""
 APPLICATION_DOCKERFILE = f'FROM {PATRONI.name}\nCOPY shop.py /\nCMD ["python3", "/shop.py"]\n'
 VISITOR = f"""\
 import itertools, time, urllib.request
@@ -174,6 +195,13 @@ class Shop(Project):
             pattern = ".*".join(re.escape(" ".join(part.split())) for part in parts)
             assert re.search(pattern, " ".join(output.split())), f"{step.command}\n{output}"
 
+    @contextmanager
+    def edit(self, name):
+        """Yield the content of a YAML file, and write it back."""
+        content = yaml.safe_load((self.folder / name).read_text())
+        yield content
+        self.write({name: yaml.safe_dump(content)})
+
     def run_sql(self, number, statement):
         return self.on(
             number, f"docker exec $(docker ps -qf name=shop-db) psql -Atc {shlex.quote(statement)}"
@@ -239,14 +267,13 @@ def release(shop):
 
 
 def update_members(shop):
-    project = yaml.safe_load((shop.folder / "compose.yaml").read_text())
     members = {f"{kind}{number}": number for kind in ("etcd", "db") for number in (1, 2, 3)}
-    for name in members:
-        project["services"][name]["labels"] = {"updated": str(time.time())}
-    shop.write({"compose.yaml": yaml.safe_dump(project)})
+    with shop.edit("compose.yaml") as project:
+        for name in members:
+            project["services"][name]["labels"] = {"updated": str(time.time())}
     restarts = shop.expect_restarts(*(f"{name}@{number}" for name, number in members.items()))
     with shop.measure("an update of all members", PLANNED_GAP_SECONDS), restarts:
-        shop.follow("Update the members")
+        shop.follow("Release")
 
 
 def patch_hosts(shop):
@@ -320,3 +347,40 @@ def test_visitor_keeps_ordering_through_changes_and_losses(backend, tmp_path):
             cut_power(shop, number)
         cut_off(shop, shop.find_primary())
         assert not shop.misses, "\n".join(shop.misses)
+
+
+def start_with_one_database(shop):
+    """Run the former project with an order and an upload, and put the page's files in its place."""
+    wanted = {name: (shop.folder / name).read_text() for name in ("compose.yaml", "inventory/overweave.yml")}
+    shop.write({"compose.yaml": SINGLE_DATABASE, ".env": "DB_PASSWORD=only-in-the-lab\n"})
+    with shop.edit("inventory/overweave.yml") as inventory:
+        inventory["compose"] = [{"file": "../compose.yaml"}]
+    shop.type("up", "--yes").ok()
+    shop.on(
+        1,
+        "docker exec shop-db-1 psql -U postgres -c 'create table orders (number int primary key)' "
+        "-c 'insert into orders values (-1)'; docker exec shop-web-1 touch /uploads/picture",
+    )
+    shop.write(wanted)
+
+
+def plan_uploads_on_file_server(shop):
+    """Only the plan is tested, since the lab has no NFS."""
+    files = {"compose.yaml": (shop.folder / "compose.yaml").read_text()}
+    with shop.edit("compose.yaml") as project:
+        project["services"]["web"] |= FILE_SERVER["services"]["web"]
+        project["volumes"] |= FILE_SERVER["volumes"]
+    shop.type("up", "--dry-run", "--remove-orphans", "--start-empty", "web").ok()
+    shop.write(files)
+
+
+def test_project_with_one_database_becomes_redundant_with_its_rows(tmp_path):
+    with create_swarm_bed(CURRENT, tmp_path, hosts=4) as bed:
+        shop = Shop(bed)
+        shop.prepare("swarm")
+        start_with_one_database(shop)
+        plan_uploads_on_file_server(shop)
+        shop.follow("From one running database")
+        shop.await_redundancy()
+        assert bed.do("host4", f"curl -fsS -m 20 --retry 5 http://{FLOATING_ADDRESS}/orders") == "-1"
+        shop.on(1, "cd /var/lib/docker/volumes; ls shop_uploads/_data/picture shop_data/_data/data/base")
