@@ -94,6 +94,37 @@ def test_variable_that_falls_back_to_a_default_is_refused_while_the_hosts_file_i
     assert "db changes the variable PASSWORD" in shop.refuse()
 
 
+def test_values_are_compared_as_the_hosts_compose_reads_them(shop):
+    shop.write_files(UMASK="NUMBER")
+    file = shop.folder / "compose.yaml"
+    file.write_text(file.read_text().replace('"NUMBER"', "0022"))
+    (shop.folder / ".env").write_text("PASSWORD=x\n")
+    shutil.copytree(shop.folder, shop.there)
+    shop.b.engine.run(THERE, "compose", "up", "-d")
+    assert shop.find(shop.b, "web").config["environment"] == {"UMASK": "18"}
+    assert shop.plan().projects[0].adoption.differences == {("db", "b"): [], ("web", "b"): []}
+
+
+def test_protocol_in_capitals_is_no_other_port(shop):
+    port = {"target": 80, "published": "8082", "protocol": "TCP"}
+    shop.start_by_hand({"web": {"ports": [port]}}).fetch()
+    assert shop.plan().projects[0].adoption.differences == {
+        ("db", "b"): [],
+        ("web", "b"): [],
+    }
+
+
+def test_way_back_has_the_mac_address_although_the_engine_shows_none_in_the_settings(shop):
+    shop.start_by_hand({"web": {"networks": {"default": {"mac_address": "02:42:ac:11:65:43"}}}})
+    web = shop.find(shop.b, "web")
+    (folder := shop.b.engine.locate(web.inspect()["HostnamePath"]).parent).mkdir(parents=True, exist_ok=True)
+    (folder / "config.v2.json").write_text(web.format_state_file(was_stopped=False))
+    shop.type("up --drop-settings --force-recreate")
+    assert [endpoint.mac for endpoint in shop.find(shop.b, "web").endpoints.values()] == [""]
+    shop.type("rollback")
+    assert [endpoint.mac for endpoint in shop.find(shop.b, "web").endpoints.values()] == ["02:42:ac:11:65:43"]
+
+
 def test_fetched_files_are_private_and_make_an_adoption_that_recreates_nothing(shop):
     shop.start_by_hand().fetch()
     assert stat.S_IMODE((shop.folder / ".env").stat().st_mode) == 0o600

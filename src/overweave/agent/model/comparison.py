@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 NETWORK, ALIAS, ADDRESS, PIN, MAC, NAME = "network", "alias", "address", "pin", "mac", "name"
 PORT, MOUNT, DATA, RESTART, LIMIT = "port", "mount", "data", "restart", "limit"
 IMAGE, COMMAND, VARIABLE, LABEL, PROCESS = "image", "command", "variable", "label", "process"
+SOCKET = "socket"
 """The aspects of a container. A mount is `DATA` if it is writable, or should be."""
 MISSING, SURPLUS, CHANGED, DEAD = "missing", "surplus", "changed", "dead"
 """The container lacks something; has something that a new one would lack; has it in another form; or has it
@@ -34,6 +35,7 @@ PHRASES = {
     (MOUNT, SURPLUS): "also has {found} at {subject}",
     (MOUNT, CHANGED): "has {found} at {subject}, in place of {wanted}",
     (MOUNT, DEAD): "has a folder at {subject} that was deleted",
+    (SOCKET, DEAD): "has a dead socket at {subject}: its host has made a new one",
     (RESTART, CHANGED): "has the restart policy {found}, in place of {wanted}",
     (LIMIT, CHANGED): "has other limits than it was created with: {subject}",
     (IMAGE, CHANGED): "has the image {found}, in place of {wanted}",
@@ -80,6 +82,7 @@ def compare_container(real: RealContainer, wanted: Shape) -> list[Difference]:
     found += [*_compare_networks(real, wanted), *_compare_name(real, wanted), *_compare_updates(real, wanted)]
     found += (Difference(PORT, DEAD, port, breaks=True) for port in real.unpublished_ports)
     found += (Difference(MOUNT, DEAD, target, breaks=True) for target in real.deleted_folders)
+    found += (Difference(SOCKET, DEAD, target, breaks=True) for target in real.dead_sockets)
     # With the same hash, Compose vouches for the rest.
     if wanted.get("digest") != real.shape["digest"]:
         found += _compare_ports(real, wanted)
@@ -140,8 +143,9 @@ def _compare_updates(real: RealContainer, wanted: Shape) -> Iterator[Difference]
 
 
 def _compare_ports(real: RealContainer, wanted: Shape) -> Iterator[Difference]:
-    present = real.shape["ports"]
-    ports = wanted.get("ports", present)
+    # Docker takes a protocol in any case.
+    present = [port.lower() for port in real.shape["ports"]]
+    ports = [port.lower() for port in wanted.get("ports", present)]
     yield from (Difference(PORT, MISSING, port, breaks=True) for port in ports if port not in present)
     yield from (Difference(PORT, SURPLUS, port) for port in present if port not in ports)
 

@@ -86,6 +86,7 @@ class RealContainer(NamedTuple):
     - ``unpinned_networks``: those of the fleet on which Docker has chosen its address.
     - ``unpublished_ports``: those of its ``ports`` that Docker does not publish, although it could.
     - ``deleted_folders``: the targets of the read-only folders that were deleted under it.
+    - ``dead_sockets``: the targets of the sockets that its host has replaced.
     """
 
     service: str
@@ -100,6 +101,7 @@ class RealContainer(NamedTuple):
     unpinned_networks: Collection[str] = ()
     unpublished_ports: Collection[str] = ()
     deleted_folders: Collection[str] = ()
+    dead_sockets: Collection[str] = ()
 
 
 def read_container(container: Any, image: Any = None) -> RealContainer:
@@ -213,6 +215,7 @@ def read_definition(model: Any, service: str) -> Shape:
         entrypoint=body.get("entrypoint"),
         command=body.get("command"),
         variables={name: str(value) for name, value in variables.items() if value is not None},
+        labels=body.get("labels") or {},
     )
     if body.get("networks") and not body.get("network_mode"):
         shape["networks"] = dict(_read_defined_networks(service, body, resources["networks"]))
@@ -269,6 +272,7 @@ def make_recorded_shape(definition: Shape, created: Shape) -> Shape:
     shape.pop("entrypoint", None)
     shape.pop("command", None)
     shape.pop("variables", None)
+    shape.pop("labels", None)
     shape.update(Shape(digest=created["digest"], restart=created["restart"], limits=created["limits"]))
     return shape
 

@@ -188,9 +188,12 @@ class ProjectWriter:
         """Return the keys for the networks. They are external: a rollback leaves them across the hosts."""
         inspected, networks, links = adoptee.found["inspected"], {}, {}
         mode = inspected["HostConfig"]["NetworkMode"]
+        first = "bridge" if mode == "default" else mode
+        macs = {first: inspected["Config"].get("MacAddress"), **adoptee.found["macs"]}
         if mode in PREDEFINED_NETWORKS or mode.startswith("container:"):
             links = dict.fromkeys(inspected["HostConfig"].get("Links") or ())
-            return {"network_mode": self._refer_to_owner(adoptee, mode), **self._name_links(adoptee, links)}
+            own = {"network_mode": self._refer_to_owner(adoptee, mode), "mac_address": macs[first]}
+            return own | self._name_links(adoptee, links)
         automatic = (adoptee.name, inspected["Name"].lstrip("/"), inspected["Id"][:12])
         for name, endpoint in inspected["NetworkSettings"]["Networks"].items():
             if name in PREDEFINED_NETWORKS:
@@ -203,6 +206,11 @@ class ProjectWriter:
                 "aliases": sorted({*(endpoint.get("Aliases") or ())}.difference(automatic)),
                 "ipv4_address": asked.get("IPv4Address"),
                 "ipv6_address": asked.get("IPv6Address"),
+                "link_local_ips": (endpoint.get("IPAMConfig") or {}).get("LinkLocalIPs"),
+                "mac_address": macs.get(name),
+                "driver_opts": endpoint.get("DriverOpts"),
+                # The container is created on this one. Before Docker 25, no other can have a MAC address.
+                "priority": int(name == first != min(inspected["NetworkSettings"]["Networks"])),
                 "gw_priority": endpoint.get("GwPriority"),
             }
             networks[name] = {key: value for key, value in settings.items() if value}

@@ -12,7 +12,6 @@ from .host_files import ORIGIN_LABEL
 
 CONFIG_KEYS = {
     "Domainname": "domainname",
-    "MacAddress": "mac_address",
     "OpenStdin": "stdin_open",
     "StopSignal": "stop_signal",
     "Tty": "tty",

@@ -1,6 +1,7 @@
 """Says what the user's files would make of a container, for a comparison.
 
-Compose is not asked: the host may still have to get it, and the comparison comes before any change.
+Only Compose knows what it makes of a value or a command: `0022` becomes 18, and a command ends before `&&`.
+But the comparison comes before any change, so a host may be yet to get Compose. `guess_program` is for that.
 """
 
 from __future__ import annotations
@@ -25,28 +26,39 @@ MAPPINGS = ("environment", "labels")
 LATEST_ONLY = ("command", "entrypoint", "restart")
 
 
-def describe_wanted(
-    adoptee: Adoptee, service: Service, real: Shape, variables: Variables, copies: Mapping[str, Path]
-) -> Shape:
-    """Return a service's shape. ``real`` is that of its container, and ``copies`` has the env files of its
-    host. Raises `ComposeError`."""
+def describe_wanted(adoptee: Adoptee, service: Service, real: Shape, program: Shape) -> Shape:
+    """Return a service's shape. ``real`` is that of its container, and ``program`` has its commands,
+    variables and labels."""
     body = _merge_definitions(service)
     shape = Shape(
         image=shorten_image_name(service.image),
-        entrypoint=_split_command(body.get("entrypoint")),
-        command=_split_command(body.get("command")),
-        variables=_resolve_environment(service, body, variables, copies),
-        labels={name: str(value or "") for name, value in body.get("labels", {}).items()},
+        entrypoint=program["entrypoint"],
+        command=program["command"],
+        variables=program["variables"],
         ports=[port for entry in service.body.get("ports") or () for port in _expand_ports(entry)],
         mounts=dict(_list_mounts(adoptee, service, real["mounts"])),
         borrows_mounts=service.borrows_volumes,
     )
-    if service.body.get("label_file"):
-        del shape["labels"]
+    if "labels" in program:
+        shape["labels"] = program["labels"]
     if not index_settings(service.body.get("deploy")).get("restart_policy"):
         shape["restart"] = str(body.get("restart") or "no")
     if service.networks:
         shape["networks"] = dict.fromkeys(service.networks, Attachment(aliases=[], address="", mac=""))
+    return shape
+
+
+def guess_program(service: Service, variables: Variables, copies: Mapping[str, Path]) -> Shape:
+    """Return a service's commands, variables and labels as they are written. ``copies`` has the env files of
+    its host. Raises `ComposeError`."""
+    body = _merge_definitions(service)
+    shape = Shape(
+        entrypoint=_split_command(body.get("entrypoint")),
+        command=_split_command(body.get("command")),
+        variables=_resolve_environment(service, body, variables, copies),
+    )
+    if not service.body.get("label_file"):
+        shape["labels"] = {name: str(value or "") for name, value in body.get("labels", {}).items()}
     return shape
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from overweave.agent.model.comparison import MISSING, NETWORK, Difference, compare_container
-from overweave.agent.model.shapes import read_container
+from overweave.agent.model.shapes import Shape, read_container, read_definition
 from overweave.agent.model.shipping import find_affected
 from overweave.agent.project.adoption.requests import foresee_recreations, inspect_containers, read_host_files
 from overweave.core.grouping import group_by_key
@@ -28,17 +28,21 @@ from overweave.projects.adoption.host_files import (
     read_origin,
     read_origin_files,
 )
-from overweave.projects.adoption.model import Adoption, HostOnlyFile
+from overweave.projects.adoption.model import Adoption, HostOnlyFile, Pair
 from overweave.projects.adoption.release import describe_release
-from overweave.projects.adoption.wanted import describe_wanted
+from overweave.projects.adoption.wanted import describe_wanted, guess_program
+from overweave.projects.hosts.compose_program import MIN_VERSION, gather_compose
 from overweave.projects.planning.files import FileChanges
 from overweave.projects.planning.intent import Intent
-from overweave.projects.planning.packing import Packer
+from overweave.projects.planning.packing import Guests, Packer
 from overweave.projects.planning.starts import awaits_adoption
 from overweave.projects.reading.model import ADOPTED_FILE, OVERRIDE_FILE, Bundle
 from overweave.projects.releases.history import find_history
+from overweave.projects.shipping.contents import pack_services
 from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.facts.base.parsing import translate_parse_errors
+
+from .questions import resolve_guests
 
 PROXY_VARIABLES = [
     spell(f"{kind}_proxy")
@@ -65,7 +69,10 @@ def examine_adoption(session: Session, bundle: Bundle, states: States, intent: I
     )
     unrecorded = [adoptee for adoptee in adoptees if _is_unrecorded(states, adoptee)]
     with translate_parse_errors("the containers of the project can't be read", host=""):
-        differences = {(a.name, a.host): _compare_adoptee(session, bundle, a) for a in compared}
+        programs = _read_programs(session, bundle, compared)
+        differences = {
+            (a.name, a.host): _compare_adoptee(session, bundle, a, programs[a.name, a.host]) for a in compared
+        }
         adoption = Adoption(bundle.name, differences, host_files=list(dict.fromkeys(files)))
         if not unrecorded:
             return adoption
@@ -113,7 +120,39 @@ def _is_unrecorded(states: States, adoptee: Adoptee) -> bool:
     }
 
 
-def _compare_adoptee(session: Session, bundle: Bundle, adoptee: Adoptee) -> list[Difference]:
+def _read_programs(session: Session, bundle: Bundle, adoptees: Sequence[Adoptee]) -> dict[Pair, Shape]:
+    """Return the commands, variables and labels that the user's files give the services on their hosts."""
+    compose, questions = gather_compose(session, builds=False), []
+    for host, own in group_by_key((adoptee.host, adoptee) for adoptee in adoptees).items():
+        if not compose[host].is_before(MIN_VERSION):
+            names = [adoptee.name for adoptee in own]
+            questions.append(Guests(host, names, pack_services(bundle, names, own[0].state.record, {})))
+    models = resolve_guests(session, bundle, questions)
+    return {
+        (a.name, a.host): read_definition(models[a.host][0], a.name)
+        if a.host in models
+        else _guess_without_compose(session, bundle, a)
+        for a in adoptees
+    }
+
+
+def _guess_without_compose(session: Session, bundle: Bundle, adoptee: Adoptee) -> Shape:
+    service = bundle.services[adoptee.name]
+    contents = _read_contents(session, bundle, adoptee.host, [*service.host_inputs])
+    variables = {**bundle.variables.values, "COMPOSE_PROJECT_NAME": bundle.name}
+    with tempfile.TemporaryDirectory(prefix="overweave-") as work:
+        copies = {path: Path(work, str(n)) for n, path in enumerate(contents)}
+        for path, copy in copies.items():
+            copy.write_bytes(contents[path])
+        return guess_program(service, variables, copies)
+
+
+def _read_contents(session: Session, bundle: Bundle, host: str, paths: Sequence[str]) -> dict[str, bytes]:
+    files = bundle.remote.call(session, host, read_host_files, paths) if paths else {}
+    return {path: file["text"].encode(errors="surrogateescape") for path, file in files.items()}
+
+
+def _compare_adoptee(session: Session, bundle: Bundle, adoptee: Adoptee, program: Shape) -> list[Difference]:
     service, found = bundle.services[adoptee.name], adoptee.found
     real = read_container(found["inspected"], {"Config": found["defaults"]})
     real.shape["labels"].pop(ORIGIN_LABEL, None)
@@ -124,15 +163,8 @@ def _compare_adoptee(session: Session, bundle: Bundle, adoptee: Adoptee) -> list
     attached = {
         mounts[at]["source"]: at for at, path in service.attachment_targets.items() if path and at in mounts
     }
-    paths = [*attached, *service.host_inputs]
-    files = bundle.remote.call(session, adoptee.host, read_host_files, paths) if paths else {}
-    contents = {path: file["text"].encode(errors="surrogateescape") for path, file in files.items()}
-    variables = {**bundle.variables.values, "COMPOSE_PROJECT_NAME": bundle.name}
-    with tempfile.TemporaryDirectory(prefix="overweave-") as work:
-        copies = {path: Path(work, str(n)) for n, path in enumerate(service.host_inputs) if path in contents}
-        for path, copy in copies.items():
-            copy.write_bytes(contents[path])
-        wanted = describe_wanted(adoptee, service, real.shape, variables, copies)
+    contents = _read_contents(session, bundle, adoptee.host, [*attached])
+    wanted = describe_wanted(adoptee, service, real.shape, program)
     for source, target in attached.items():
         own = service.attached.get(path := service.attachment_targets[target], {}).get(".")
         if own and source in contents and hashlib.sha256(contents[source]).hexdigest() != own.signature:

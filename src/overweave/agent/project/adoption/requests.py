@@ -17,7 +17,7 @@ from overweave.agent.model.shipping import SPECIAL, FileRow, SavedFile, has_cont
 from overweave.agent.project.addresses.requests import list_fleet_networks
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject
-from overweave.agent.project.base.state import get_label, list_entries
+from overweave.agent.project.base.state import get_label, list_entries, read_saved_endpoints
 from overweave.agent.project.containers.container_files import Unreadable, read_container_files
 from overweave.agent.project.files.file_actions import enter_parent
 from overweave.agent.project.files.origins import read_signature
@@ -39,6 +39,7 @@ class FoundContainer(TypedDict):
     - ``defaults``: the ``Config`` of its image.
     - ``volumes``: the engine's description of each one that it mounts, by name.
     - ``fleet_networks``: those of its host that span the hosts.
+    - ``macs``: by network, the MAC addresses that it has asked for. The API shows the chosen ones alike.
     - ``copied``: by target, the secrets and configs that Compose has copied into it, or whose files are gone.
     """
 
@@ -46,6 +47,7 @@ class FoundContainer(TypedDict):
     defaults: dict[str, Any]
     volumes: dict[str, Any]
     fleet_networks: list[str]
+    macs: dict[str, str]
     copied: dict[str, str]
 
 
@@ -76,9 +78,19 @@ def inspect_containers(
             defaults=image.get("Config") or {},
             volumes={name: project.engine.get(f"/volumes/{name}") or {} for name in names},
             fleet_networks=[*list_fleet_networks(project)],
+            macs=_list_asked_macs(inspected),
             copied={path: text for path in unmounted for text in _read_copied_file(inspected, path)},
         )
     return found
+
+
+def _list_asked_macs(container: Any) -> dict[str, str]:
+    """Return the MAC addresses of a container's definition. Before Docker 25, only ``Config`` has one."""
+    if container["State"]["Status"] == "created":
+        endpoints, field = container["NetworkSettings"]["Networks"], "MacAddress"
+    else:
+        endpoints, field = read_saved_endpoints(container), "DesiredMacAddress"
+    return {name: endpoint[field] for name, endpoint in endpoints.items() if endpoint.get(field)}
 
 
 def _read_copied_file(container: Any, path: str) -> list[str]:

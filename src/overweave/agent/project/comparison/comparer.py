@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import os
+import stat
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from overweave.agent.linux.mounts import list_mounts
+from overweave.agent.linux.mounts import Mount, list_mounts
 from overweave.agent.model.addresses import can_pin
 from overweave.agent.model.comparison import Difference, compare_container
 from overweave.agent.model.pins import get_asked_address
@@ -80,11 +81,13 @@ class ContainerComparer:
 
     def compare(self, entry: Any, reading: Reading, wanted: Shape | None) -> list[Difference]:
         """Return how a listed container differs from a shape, or without one, from what is certain."""
+        deleted = _list_deleted_mounts(reading)
         real = reading.real._replace(
             is_surplus=entry["Id"] in self._surplus,
             has_lost_process=self._has_lost_process(entry, reading.pid),
             dead_networks=[*self._iter_dead_networks(entry)] if entry["State"] in STOPPED else [],
-            deleted_folders=_list_deleted_folders(reading),
+            deleted_folders=_list_deleted_folders(reading, deleted),
+            dead_sockets=_list_dead_sockets(reading, deleted),
         )
         project = get_label(entry, "project")
         return compare_container(real, wanted or guess_shape(project, real, reading.first_network))
@@ -182,18 +185,43 @@ def _list_unpublished(container: Any, networks: Mapping[str, Any]) -> list[str]:
         return []
     published = container["NetworkSettings"].get("Ports") or {}
     wanted = container["HostConfig"].get("PortBindings") or {}
-    return sorted(port for port, bindings in wanted.items() if bindings and not published.get(port))
+    # The settings have a protocol as it was written, such as TCP.
+    bound = {port.lower() for port, bindings in published.items() if bindings}
+    return sorted({port.lower() for port, bindings in wanted.items() if bindings} - bound)
 
 
-def _list_deleted_folders(reading: Reading) -> list[str]:
+def _list_deleted_mounts(reading: Reading) -> list[Mount]:
+    """Return a running container's mounts whose source was deleted or replaced."""
+    if reading.pid and reading.real.shape["mounts"]:
+        with contextlib.suppress(OSError):
+            return [mount for mount in list_mounts(reading.pid) if mount.is_deleted]
+    return []
+
+
+def _list_deleted_folders(reading: Reading, deleted: Sequence[Mount]) -> list[str]:
     """Return where a running container sees an empty folder, because the host's was deleted or replaced. The
     writable ones are data, and the examination of the storage has them."""
     mounts = reading.real.shape["mounts"]
     sources = {at: mount["source"] for at, mount in mounts.items() if not mount["is_writable"]}
-    if sources and reading.pid:
-        with contextlib.suppress(OSError):
-            deleted = (m.point for m in list_mounts(reading.pid) if m.is_deleted and m.point in sources)
-            # A deleted file keeps its content.
-            root = f"/proc/{reading.pid}/root"
-            return [at for at in deleted if os.path.isdir(root + at) or os.path.isdir(sources[at])]
-    return []
+    root, points = f"/proc/{reading.pid}/root", (mount.point for mount in deleted if mount.point in sources)
+    # A deleted file keeps its content.
+    return [at for at in points if os.path.isdir(root + at) or os.path.isdir(sources[at])]
+
+
+def _list_dead_sockets(reading: Reading, deleted: Sequence[Mount]) -> list[str]:
+    """Return where a running container has a socket whose server listens at a new one, as Docker does after
+    a restart with live-restore. While the host has none, a new container would get a folder in its place."""
+    # A link in the image, such as /var/run, gives the kernel another path than Docker has.
+    names = {
+        os.path.basename(mount.point)
+        for mount in deleted
+        if _is_socket(f"/proc/{reading.pid}/root{mount.point}")
+    }
+    mounts = reading.real.shape["mounts"].items()
+    return [at for at, mount in mounts if os.path.basename(at) in names and _is_socket(mount["source"])]
+
+
+def _is_socket(path: str) -> bool:
+    with contextlib.suppress(OSError):
+        return stat.S_ISSOCK(os.stat(path).st_mode)
+    return False
