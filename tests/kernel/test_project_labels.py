@@ -5,7 +5,7 @@ import os
 import pytest
 from tests.kernel.test_project_data import Shop
 
-from overweave.agent.project.base.labels import read_label, write_label
+from overweave.agent.project.base.labels import make_folders, read_label, write_label
 from overweave.agent.project.files.mount_labels import SHARED_LABEL, share_tree
 
 pytestmark = pytest.mark.kernel
@@ -21,6 +21,22 @@ def test_updated_file_keeps_its_label(project_hosts, tmp_path):
     page.write_text("two")
     shop.up()
     assert (shipped.read_text(), read_label(shipped)) == ("two", PRIVATE)
+
+
+def test_folder_that_we_make_has_no_label_by_its_name(project_hosts, tmp_path):
+    """Without a policy, a new folder gets no label at all. That passes for a choice, as `tmp_t` does."""
+    shop = Shop(project_hosts, tmp_path / "shop")
+    (top := shop.a.engine.locate("/srv/overweave")).mkdir(0o750, parents=True, exist_ok=True)
+    assert write_label(top, OF_SRV)
+    shop.start()
+    assert read_label(top / "shop") == OF_SRV
+
+    make_tree(tmp_path, {"srv": OF_SRV, "share": OF_SAMBA})
+    for parent in ("srv", "share"):
+        make_folders(f"{tmp_path}/{parent}/tmp/cache")
+        share_tree(f"{tmp_path}/{parent}/tmp/cache")
+    labels = [read_label(tmp_path / name) for name in ("srv/tmp", "srv/tmp/cache", "share/tmp/cache")]
+    assert labels == [OF_SRV, SHARED_LABEL, b""]
 
 
 def make_tree(top, labels):

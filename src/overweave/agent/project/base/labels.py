@@ -6,6 +6,8 @@ import contextlib
 import os
 
 SELINUX_LABEL = "security.selinux"
+UNCHOSEN_TYPES = (b"var_t", b"default_t", b"unlabeled_t", b"container_var_lib_t")
+"""What a file gets below /srv, on a new disk, and among Docker's own files. Any other was chosen."""
 
 
 def has_selinux() -> bool:
@@ -30,3 +32,27 @@ def write_label(path: str, label: bytes) -> bool:
 def copy_label(source: str, target: str) -> None:
     if label := read_label(source):
         write_label(target, label)
+
+
+def is_unchosen(path: str) -> bool:
+    return any(part in UNCHOSEN_TYPES for part in read_label(path).split(b":")[2:3])
+
+
+def make_folder(path: str, mode: int = 0o777) -> None:
+    """Make a folder with a label that nobody has chosen, if its parent has one. The policy gives a folder
+    named `tmp` or `run` a type by its name, which would pass for the user's choice."""
+    os.mkdir(path, mode)
+    if is_unchosen(parent := f"{os.path.dirname(path)}/."):
+        copy_label(parent, path)
+
+
+def make_folders(path: str, mode: int = 0o777) -> None:
+    """Do what `make_folder` does for a folder and its parents, as far as they are missing."""
+    if not os.path.isdir(path):
+        make_folders(os.path.dirname(path), mode)
+        try:
+            make_folder(path, mode)
+        except FileExistsError:
+            # Another project's run may have been quicker.
+            if not os.path.isdir(path):
+                raise

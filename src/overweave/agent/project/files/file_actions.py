@@ -45,6 +45,7 @@ from overweave.agent.model.shipping import (
     list_scopes,
     list_writable,
 )
+from overweave.agent.project.base.labels import make_folder
 
 from .origins import (
     THEIRS,
@@ -81,7 +82,7 @@ def enter_parent(scope: str, path: str, *, creates: bool = False) -> Iterator[st
         for folder in folders:
             if creates:
                 with contextlib.suppress(FileExistsError):
-                    os.mkdir(folder, dir_fd=parent)
+                    make_folder(f"/proc/self/fd/{parent}/{folder}")
             stack.callback(os.close, parent := os.open(folder, os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent))
         yield f"/proc/self/fd/{parent}/{name}"
 

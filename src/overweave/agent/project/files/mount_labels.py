@@ -13,7 +13,13 @@ from typing import TYPE_CHECKING, Any
 from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.placement import ROOT
 from overweave.agent.project.base.host_project import HostProject
-from overweave.agent.project.base.labels import has_selinux, read_label, write_label
+from overweave.agent.project.base.labels import (
+    has_selinux,
+    is_unchosen,
+    make_folders,
+    read_label,
+    write_label,
+)
 from overweave.agent.project.base.state import STOPPED, is_confined
 
 if TYPE_CHECKING:
@@ -21,8 +27,6 @@ if TYPE_CHECKING:
 
 SHARED_LABEL = b"system_u:object_r:container_file_t:s0\0"
 """What Docker gives to a mount with `:z`."""
-UNCHOSEN_TYPES = (b"var_t", b"default_t", b"unlabeled_t", b"container_var_lib_t")
-"""What a file gets below /srv, on a new disk, and among Docker's own files. Any other was chosen."""
 
 
 def confines_containers(project: HostProject) -> bool:
@@ -55,22 +59,18 @@ def label_project_path(project: HostProject, path: str, *, creates: bool) -> Non
     if is_within(path, os.path.realpath(f"{ROOT}/{project.name}")):
         if creates and not os.path.lexists(path):
             with contextlib.suppress(OSError):
-                os.makedirs(path, 0o755)
+                make_folders(path, 0o755)
         share_tree(path)
 
 
 def share_tree(top: str) -> None:
     """Give the label of `:z` to a file, or to a folder and all in it, unless somebody has chosen another."""
     # The write only finds out whether the disk takes labels.
-    if not _is_unchosen(top) or not write_label(top, read_label(top)):
+    if not is_unchosen(top) or not write_label(top, read_label(top)):
         return
     for _, folders, files, parent in os.fwalk(top) if os.path.isdir(top) else ():
         for path in (f"/proc/self/fd/{parent}/{name}" for name in (*folders, *files)):
-            if _is_unchosen(path):
+            if is_unchosen(path):
                 write_label(path, SHARED_LABEL)
     # Last, so that the next start completes what is cut off.
     write_label(top, SHARED_LABEL)
-
-
-def _is_unchosen(path: str) -> bool:
-    return any(part in UNCHOSEN_TYPES for part in read_label(path).split(b":")[2:3])

@@ -50,7 +50,7 @@ from overweave.agent.model.shipping import (
 from overweave.agent.project.base.exposed_files import ChangedFile, list_exposed
 from overweave.agent.project.base.frames import NEED, NOTE, Failure, read_chunks, send_frame
 from overweave.agent.project.base.host_project import HostProject, get_docker_group, run_program
-from overweave.agent.project.base.labels import copy_label
+from overweave.agent.project.base.labels import copy_label, make_folders
 from overweave.agent.project.base.state import list_entries
 
 from .file_actions import choose_actions, describe_circumstances, enter_parent, examine_file
@@ -111,7 +111,7 @@ def apply_actions(
             del manifest[path]
     for path in written:
         scope = list_scopes(path, scopes)[0]
-        os.makedirs(os.path.dirname(scope), exist_ok=True)
+        make_folders(os.path.dirname(scope))
         with enter_parent(scope, path, creates=True) as name:
             given = describe_circumstances(path, scopes, writable, replaced)._replace(is_rewritten=True)
             permissions, entry, *_ = _revise_for_writing(name, files[path], manifest.get(path), given)
