@@ -1,7 +1,7 @@
 # What notes call as `take-back WHAT …`: takes away what the step behind a note has made, and nothing else. NOTE is
 # its file: whatever is older was there before, and what came minutes later is somebody else's.
 made() { # WHEN NOTE
-  born=$(date -d "$1" +%s 2> /dev/null) && noted=$(date -r "$2" +%s) || return
+  born=$(date -d "$1" +%s 2> /dev/null) && noted=$(stat -c %Y "$2") || return
   # Old engines tell no time of a network.
   [ "$born" -lt 0 ] || { [ "$born" -ge "$noted" ] && [ "$born" -le $((noted + ${within:-300})) ]; }
 }
@@ -69,7 +69,7 @@ leave() { # NOTE [wait]: the swarm that this host came into. "wait": it goes on,
   # The engine writes its other files anew when it starts.
   came="${its#* }/swarm/worker"
   [ -e "$came" ] || came="${its#* }/swarm/docker-state.json"
-  made "@$(date -r "$came" +%s)" "$1" || return 0
+  made "@$(stat -c %Y "$came")" "$1" || return 0
   tries=20
   if [ ! "$2" ] && [ "$({ docker service ls -q; docker secret ls -q; docker config ls -q; } 2> /dev/null)" ]; then
     echo "the swarm that was begun here holds services, secrets or configs by now: it stays"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import stat
 import subprocess
@@ -445,6 +446,23 @@ def test_rollback_removes_only_container_created_by_step(host, hours, removed):
     (host.root / "created").write_text(f'"{created:%Y-%m-%dT%H:%M:%S.%f}123Z"\n')
     host.do(undo.build_rollback_command())
     assert (host.root / "removed").exists() is removed
+
+
+def test_rollback_needs_no_date_that_reads_the_time_of_a_file(host):
+    """That of older uutils ignores `-r`, and prints the present time."""
+    date = host.root / "old-date"
+    date.write_text('#!/bin/sh\n[ "$1" != -r ] || shift 2\nexec /bin/date "$@"\n')
+    date.chmod(0o755)
+    # The host's `date` is a link to this machine's: replace the link, and never write through it.
+    date.replace(host.root / "bin" / "date")
+    (host.root / "bin" / "docker").write_text(DOCKER_CONTAINER_STUB)
+    write_undo_record(host, RunContainer("h", "w", "app", {"Image": "x"}))
+    created = datetime.now(UTC) - timedelta(minutes=1)
+    for note in host.path(undo.UNDO_FOLDER).iterdir():
+        os.utime(note, (created.timestamp() - 1,) * 2)
+    (host.root / "created").write_text(f'"{created:%Y-%m-%dT%H:%M:%S}Z"\n')
+    host.do(undo.build_rollback_command())
+    assert (host.root / "removed").read_text() == "app\n"
 
 
 DOCKER_NETWORK_STUB = """\

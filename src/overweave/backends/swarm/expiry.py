@@ -75,6 +75,8 @@ def check_expired_nodes(facts: FleetFacts) -> list[Finding]:
             return "`docker swarm leave --force` there, then `overweave deploy-overlay` lets it join"
         if facts.led_swarm:
             return "`overweave repair` lets it join again, with its containers"
+        if first and certificates[first].has_locked_key:
+            return _advise_on_new_swarm(lost)
         if first == name or (first and first not in expired):
             return _advise_on_takeover(facts, first, lost)
         step = f"begin with {first}" if first else "name or start the swarm's managers"
@@ -91,6 +93,16 @@ def check_expired_nodes(facts: FleetFacts) -> list[Finding]:
         )
         for name in ended
     ]
+
+
+def _advise_on_new_swarm(lost: list[str]) -> str:
+    """Return the way on with autolock. `--force-new-cluster` takes no unlock key."""
+    return (
+        f"without {abbreviate_names(lost)} the swarm has no leader, and with autolock no manager can go on "
+        "alone. Unless you have left out a manager that works, run `docker swarm leave --force` on all "
+        "hosts, then `overweave deploy-overlay`, and `overweave up` for each project. That keeps their data, "
+        "and loses the swarm's own services, secrets and configs"
+    )
 
 
 def _advise_on_takeover(facts: FleetFacts, name: str, lost: list[str]) -> str:

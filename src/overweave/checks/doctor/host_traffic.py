@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from overweave.agent.routed.forwarding import ENABLE_FORWARDING_SCRIPT
 from overweave.checks.preflight.forwarding import (
@@ -48,16 +49,17 @@ class EnableSettings(FileStep):
 def check_host_traffic(live: Live, places: Places) -> Iterator[Fault]:
     """Report what keeps hosts from forwarding, with the steps that repair it."""
     for finding in check_forwarding_in_use(live.facts):
+        fix, steps = _plan_remedies(live, finding)
         # A second pass would judge the same facts.
-        yield Fault(finding, _plan_remedies(live, finding), moment=0)
+        yield Fault(replace(finding, fix=fix), steps, moment=0)
 
 
-def _plan_remedies(live: Live, finding: Finding) -> tuple[Step, ...]:
-    """Return the step that turns a finding's settings on, or that has its engine write its rules again."""
+def _plan_remedies(live: Live, finding: Finding) -> tuple[str, tuple[Step, ...]]:
+    """Return a finding's fix, with the step that turns its settings on or has its engine write its rules."""
     name = finding.host
     if finding.fix == RESTART_BY_REPAIR:
-        return plan_engine_restart(live, name, finding.seen, live.facts.engines[name])[1]
+        return plan_engine_restart(live, name, finding.seen, live.facts.engines[name])
     host, settings = live.facts.hosts[name], live.facts.machines[name].forwarding
     off = {FORWARDING_CHECK: list_disabled_settings(host, settings), BRIDGE_FILTER_CHECK: [BRIDGE_FILTER]}
     paths = tuple(off.get(finding.check, ()))
-    return (EnableSettings(name, "it stops packets", paths),) if paths else ()
+    return finding.fix, (EnableSettings(name, "it stops packets", paths),) if paths else ()

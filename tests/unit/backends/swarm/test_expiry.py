@@ -68,6 +68,15 @@ def test_swarm_of_expired_managers_goes_on_with_the_last_to_renew(facts):
     assert all(finding.fix.startswith("begin with host2;") for finding in others)
 
 
+def test_swarm_with_autolock_gets_no_steps_that_would_need_its_key(facts):
+    facts = replace(give_certificates(facts, -9, -2, -5), swarm=None)
+    for name, host in facts.hosts.items():
+        locked = replace(host.node_certificate, has_locked_key=True)
+        facts = replace_host_facts(facts, name, node_certificate=locked)
+    (fix,) = {finding.fix for finding in check_expired_nodes(facts)}
+    assert ("`docker swarm leave --force`" in fix, "--force-new-cluster" in fix) == (True, False)
+
+
 def test_every_task_gives_the_same_steps_before_the_missing_leader(facts):
     facts = replace(give_certificates(facts, -1, -2, -3), swarm=None)
     expired = check_expired_nodes(facts)

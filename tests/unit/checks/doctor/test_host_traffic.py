@@ -187,6 +187,11 @@ def test_repair_restarts_the_engine_whose_rules_are_gone_and_its_containers():
     assert [(type(step), step.stops) for step in fault.remedies] == [(RestartEngine, ("web",))]
 
 
+def test_without_a_control_plane_flushed_rules_name_no_repair_that_would_do_nothing():
+    (fault,) = find_faults(lacks_engine_nat=True)
+    assert (fault.finding.fix.startswith("fix the store first"), fault.remedies) == (True, ())
+
+
 def test_preflight_advises_a_restart_that_starts_the_containers_again():
     (finding,) = check_forwarding(make_facts(lacks_engine_nat=True))
     assert finding.fix == f"`{RESTART_COMMAND}`"

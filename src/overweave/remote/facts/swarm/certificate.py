@@ -27,6 +27,7 @@ test ! -e "$file" || {
   date +%s
   echo "$(sed -n 's/.*"DataPathAddr":"\\([^"]*\\)".*/\\1/p' "$root/swarm/docker-state.json" 2> /dev/null)"
   head -c 65536 "$file"
+  ! grep -qs ENCRYPTED "${file%.crt}.key" || echo locked
 }
 """
 RENEWAL_DEADLINE_FRACTION = 0.8
@@ -44,6 +45,7 @@ class NodeCertificate:
     - ``manager``: whether the node was a manager when it got this certificate.
     - ``data_path``: the address at which the node receives VXLAN; "" if that is its advertised address.
     - ``cluster``: the ID of the swarm that issued it.
+    - ``has_locked_key``: whether the node's key is encrypted, as that of a manager is with autolock.
     """
 
     begins: datetime
@@ -53,6 +55,7 @@ class NodeCertificate:
     manager: bool = False
     data_path: str = ""
     cluster: str = ""
+    has_locked_key: bool = False
 
     @property
     def ended(self) -> bool:
@@ -80,6 +83,5 @@ def question(result: CommandResult) -> NodeCertificate | None:
         return None
     begins, ends, node, unit, cluster = summary
     time = datetime.fromtimestamp(int(now), UTC)
-    return NodeCertificate(
-        begins, ends, time, node, unit == MANAGER_ORG_UNIT, normalize_ip(data_path), cluster
-    )
+    is_manager, is_locked = unit == MANAGER_ORG_UNIT, text.endswith("locked\n")
+    return NodeCertificate(begins, ends, time, node, is_manager, normalize_ip(data_path), cluster, is_locked)

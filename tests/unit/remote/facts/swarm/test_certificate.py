@@ -36,6 +36,11 @@ def test_certificate_gives_node_id_and_role():
     )
 
 
+def test_encrypted_key_is_noted_after_the_certificate():
+    assert parse_certificate_at(NOW, f"{CERTIFICATE_PEM}locked\n").has_locked_key
+    assert not parse_certificate_at(NOW).has_locked_key
+
+
 def test_validity_period_comes_from_first_certificate_in_file():
     certificate = parse_certificate_at(NOW, CERTIFICATE_PEM + certificates.generate_ca(NOW).text.reveal())
     assert certificate.begins <= NOW
