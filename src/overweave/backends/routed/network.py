@@ -26,13 +26,13 @@ from overweave.network.planning.network import (
     compute_container_mtu,
     compute_mtu_option,
     compute_needed_underlay_mtu,
-    find_matching_overlay,
 )
 from overweave.network.planning.network_diff import diff_network
 from overweave.remote.facts.docker.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
 from .facts.flannel import FlannelFacts
+from .slices import find_newest_config
 
 BRIDGE_OPTION_PREFIX = "com.docker.network.bridge."
 UNPROTECTED_OPTIONS = dict.fromkeys(
@@ -63,7 +63,10 @@ def _get_vxlan_overhead(fleet: Fleet) -> int:
 def compute_mtu_and_overhead(facts: FleetFacts) -> tuple[int, int]:
     """Return the containers' MTU, and the bytes per packet reserved for VXLAN headers. If a matching
     network exists, its values are kept, so that added hosts agree with the rest."""
-    if kept := find_matching_overlay(facts):
+    found = filter(None, (host.network(facts.fleet.network.name) for host in facts.hosts.values()))
+    # Whichever host comes first may have missed a replacement.
+    ranked = sorted((network for network in found if network.routed), key=compute_container_mtu, reverse=True)
+    if kept := next((network for network in ranked if not list_differences(facts, network)), None):
         return compute_container_mtu(kept), compute_needed_underlay_mtu(kept) - compute_container_mtu(kept)
     return compute_mtu_option(facts, choose_new_underlay_mtu(facts)) - _get_vxlan_overhead(
         facts.fleet
@@ -150,6 +153,9 @@ def list_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
     wanted_underlay_mtu = compute_mtu_option(facts, fleet.network.mtu)
     max_mtu = wanted_underlay_mtu - _get_vxlan_overhead(fleet)
     is_exact = fleet.network.mtu and get_effective_mode(fleet) != FLANNEL
+    if not is_exact and (latest := find_newest_config(fleet, facts.hosts)):
+        # The others may have got a smaller one while this host was away.
+        max_mtu = min(max_mtu, latest.mtu)
     if compute_container_mtu(network) > max_mtu or (
         is_exact and compute_needed_underlay_mtu(network) != wanted_underlay_mtu
     ):

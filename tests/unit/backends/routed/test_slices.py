@@ -14,8 +14,10 @@ from overweave.backends.routed import preflight
 from overweave.backends.routed.deploy import RoutedPlanner, render_agent_files, resolve_routed_settings
 from overweave.backends.routed.facts.bgp import BgpFacts
 from overweave.backends.routed.facts.routed import CONFIG, LEDGER, RoutedFacts
+from overweave.backends.routed.network import build_network_spec
 from overweave.backends.routed.removal import _plan_member_removal
 from overweave.backends.routed.slices import choose_slice_length
+from overweave.remote.facts.docker.engine import NetworkFact
 
 SITE = Site(inventory_of(6)).facts()
 
@@ -140,3 +142,21 @@ def test_adding_host_needs_majority_while_members_are_down(answering, may_add):
     facts = facts.with_fleet(replace(facts.fleet, skip_unreachable=True))
     assert (list(preflight.check_members(facts)) == []) is may_add
     assert RoutedPlanner(facts).slices.numbers["host5"] == 5
+
+
+@pytest.mark.parametrize("away", ["host1", "host3"])
+def test_host_that_has_missed_a_smaller_mtu_gets_it(away):
+    first = deploy_configs({}, 1, 2, 3)
+    configs = {n: c if n == away else c._replace(mtu=1350, serial=c.serial + 1) for n, c in first.items()}
+    facts = make_routed_facts(configs, 1, 2, 3)
+    hosts = {}
+    for name, host in facts.hosts.items():
+        spec = build_network_spec(facts.fleet, configs[name], host.engine, 50)
+        subnets = tuple(pool["Subnet"] for pool in spec["IPAM"]["Config"])
+        network = NetworkFact(
+            name, spec["Name"], "bridge", "local", subnets, spec["Options"], labels=spec["Labels"]
+        )
+        hosts[name] = replace(host, engine=replace(host.engine, networks=(network,)))
+    plan = RoutedPlanner(replace(facts, hosts=hosts))
+    assert [(step.host, step.why) for step in plan.removals] == [(away, "MTU 1450, wanted 1350")]
+    assert plan.shared.mtu == 1350
