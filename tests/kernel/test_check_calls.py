@@ -8,6 +8,7 @@ from tests.kernel.test_check_agent import HOSTS
 
 from overweave.agent.check.requests import CheckRequests
 from overweave.agent.linux.sockets import get_address_family
+from overweave.agent.model.former_subnets import FORMER_SUBNETS_FILE, format_former_subnets
 from overweave.agent.model.probe_messages import ProbeSettings
 from overweave.agent.probe.sender import Probe, send_probes
 
@@ -42,3 +43,19 @@ def test_only_calls_in_vain_within_the_network_are_found(fleet):
     assert [one.address for one in program.call(CheckRequests.retry_calls, calls)] == [vacant6]
     # The other host might have these addresses.
     assert program.call(CheckRequests.start, ProbeSettings("host1", HOSTS[:1]), "", ["peers"]).calls == []
+
+
+def test_call_into_a_subnet_that_the_network_had_is_found(fleet):
+    client, former = fleet.host1.run("client"), "10.99.0.5"
+    client.sh(TRACK)
+    fleet.host1.sh(f"ip route add blackhole {former}")
+    call(client, former, 80)
+
+    def list_calls():
+        program = fleet.host1.start_program("check")
+        return program.call(CheckRequests.start, ProbeSettings("host1", HOSTS), "", ["peers"]).calls
+
+    assert list_calls() == []
+    note = format_former_subnets(fleet.host1.config.network, ["10.99.0.0/24"])
+    fleet.host1.sh(f"mkdir -p $(dirname {FORMER_SUBNETS_FILE}); printf '{note}' > {FORMER_SUBNETS_FILE}")
+    assert [one.target for one in list_calls()] == [f"{former}:80"]

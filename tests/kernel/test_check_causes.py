@@ -10,6 +10,7 @@ from tests.kernel.test_segments import FRONT
 
 from overweave.agent.check.requests import CheckRequests
 from overweave.agent.model.probe_messages import ProbeSettings
+from overweave.agent.model.records import Target
 from overweave.agent.model.routed_config import BRIDGE
 from overweave.checks.check.causes.search import CauseSearch
 from overweave.checks.check.verdict import iter_probe_findings
@@ -60,9 +61,9 @@ class Agents:
     def call_each(self, arguments, request, *values):
         return {host: self.programs[host].call(request, own, *values) for host, own in arguments.items()}
 
-    def probe(self, kind):
+    def probe(self, kind, targets=()):
         """Return one round of host1's probes."""
-        settings = {name: ProbeSettings(name, HOSTS) for name in self.programs}
+        settings = {name: ProbeSettings(name, HOSTS, targets) for name in self.programs}
         surveys = self.call_each(settings, CheckRequests.start, "", [kind])
         results = self.programs["host1"].call(CheckRequests.measure, {"host2": surveys["host2"].listing})
         endpoints = tuple(endpoint for survey in surveys.values() for endpoint in survey.listing.endpoints)
@@ -82,9 +83,9 @@ def start_site(stack, segment):
     return fleet
 
 
-def find_cause(site, checks):
+def find_cause(site, checks, targets=()):
     agents = Agents(site)
-    probed = agents.probe(checks.partition(".")[0])
+    probed = agents.probe(checks.partition(".")[0], targets)
     (failed,) = (result for result in probed.results if result.problem and result.check in checks.split())
     cause = CauseSearch(agents, [failed], probed).find_cause(failed)
     return f"{cause.host}: {cause.seen}" if cause else ""
@@ -118,6 +119,15 @@ def test_strict_reverse_path_filter_is_named_where_it_drops_the_probe(stack):
     site.host2.sh(f"ip link set spare up; ip route add {site.web.address} dev spare")
     site.host2.sh("sysctl net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.ow-vxlan.rp_filter=1")
     assert find_cause(site, "peers.reach").startswith("host2: the strict rp_filter of ow-vxlan")
+
+
+def test_closed_input_is_named_for_a_call_of_the_clients_own_host(stack):
+    site = start_site(stack, None)
+    site.host1.listen(8080)
+    site.host1.sh("iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -i eth0 -j ACCEPT")
+    site.host1.sh("iptables -P INPUT DROP")
+    cause = find_cause(site, "egress.target", (Target(HOSTS[0].address, 8080),))
+    assert re.match("host1: at the input hook, .*policy.* drops tcp 8080", cause), cause
 
 
 def test_loss_between_the_hosts_is_blamed_on_neither(stack):

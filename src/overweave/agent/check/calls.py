@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from overweave.agent.linux.conntrack import list_unanswered_syns
 from overweave.agent.linux.namespaces import enter_namespace
 from overweave.agent.model.addresses import Lease
+from overweave.agent.model.former_subnets import FORMER_SUBNETS_FILE, parse_former_subnets
 from overweave.agent.model.records import Call, Endpoint
 from overweave.agent.model.routed_config import RoutedConfig, parse_routed_config
 from overweave.agent.probe.sender import Probe, send_probes
@@ -57,6 +58,10 @@ class CallReader:
         # The engine knows only this host's slice of the main network's IPv6 range.
         if config and config.subnet6 and config.subnet in subnets:
             subnets[config.subnet] += (config.subnet6,)
+        networks = {endpoint.network: endpoint.network_id for endpoint in survey.listing.endpoints}
+        for name, former in _read_former_subnets().items():
+            if key := networks.get(name):
+                subnets[key] = (*subnets.get(key, ()), *former)
         ids = {call.client_id for call in watched}
         chosen = [c for c in survey.containers if any(e.id in ids for e in c.endpoints)]
         chosen += self._take_turns([c for c in survey.containers if c not in chosen], limit)
@@ -105,6 +110,12 @@ def _read_routed_config() -> RoutedConfig | None:
     return None
 
 
+def _read_former_subnets() -> dict[str, list[str]]:
+    with contextlib.suppress(OSError), open(FORMER_SUBNETS_FILE, encoding="utf-8") as file:
+        return parse_former_subnets(file.read())
+    return {}
+
+
 def _read_tcp_counters(namespace: str) -> tuple[int, int]:
     """Return how often a namespace has connected, and how often it has failed to or has sent a segment again.
     Our probes count as neither."""
@@ -115,7 +126,7 @@ def _read_tcp_counters(namespace: str) -> tuple[int, int]:
 
 
 def _list_calls(container: SurveyedContainer, subnets: dict[str, tuple[str, ...]]) -> Iterator[Call]:
-    """Yield a container's unanswered calls into its networks, one for each destination."""
+    """Yield a container's unanswered calls into its networks, as they are or were, one for each target."""
     ages: dict[tuple[str, int, str], list[int]] = {}
     with contextlib.suppress(OSError), enter_namespace(container.endpoints[0].namespace):
         for age, entry in sorted(list_unanswered_syns()):

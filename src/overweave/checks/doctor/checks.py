@@ -32,6 +32,7 @@ Check = Callable[[Live, Places], Iterable[Fault]]
 
 CHECKS: tuple[Check, ...] = (
     engines.check_engines_running,
+    engines.check_storage_drivers,
     engines.check_stuck_threads,
     forwarding.check_vxlan_devices_up,
     forwarding.check_forwarding_entries,

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from overweave.core.findings import error, note, warning
+from overweave.checks.preflight.hidden_containers import check_hidden_containers
+from overweave.core.findings import Severity, error, note, warning
 from overweave.fleet.fault import Fault
 from overweave.fleet.interface.lookup import backend_of, list_needs
 from overweave.fleet.places import Places
@@ -53,6 +54,11 @@ def check_engines_running(live: Live, places: Places) -> Iterator[Fault]:
         elif host not in live.participating and live.facts.swarm is None and not engine.swarm:
             message = f"the running engine {backend_of(live.fleet).traits.not_joined}"
             yield Fault(error("engines.store", message, fix=DEPLOY_HINT, host=host))
+
+
+def check_storage_drivers(live: Live, places: Places) -> Iterator[Fault]:
+    """Report engines that hide their containers. A second pass would judge the same facts."""
+    return (Fault(finding, moment=0) for finding in check_hidden_containers(live.facts, Severity.ERROR))
 
 
 def is_control_plane_unavailable(live: Live) -> bool:

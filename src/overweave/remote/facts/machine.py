@@ -8,10 +8,12 @@ from dataclasses import field
 
 from overweave.core.command import query
 from overweave.core.frozen import frozen
+from overweave.core.model import ANCHOR_LABEL
 from overweave.core.protocols import Clock, Reader
 
 from .base.question import ask_all, make_stdout_question, make_success_question
 from .docker.engine import Engine
+from .docker.hidden_anchors import make_drivers_question
 from .host import HostFacts
 from .installed import openings
 from .net import firewall, firewalld_reload, forwarding, vxlan_devices
@@ -67,6 +69,7 @@ class Machine:
     - ``reload``: the facts that decide whether a reload of firewalld deletes Docker's rules.
     - ``no_wireguard``: the reason why the kernel refuses a WireGuard link; "" if it does not refuse, or was
       not asked.
+    - ``former_drivers``: the storage drivers of hidden anchors, on an engine that lists none.
     """
 
     kernel: Kernel
@@ -82,6 +85,7 @@ class Machine:
     reload: FirewalldReloadFacts = field(default_factory=FirewalldReloadFacts)
     no_wireguard: str = ""
     forwarding: Forwarding = field(default_factory=Forwarding)
+    former_drivers: frozenset[str] = frozenset()
 
 
 def get_docker_data_root(host: HostFacts) -> str:
@@ -118,6 +122,9 @@ def gather_machine(
         if needs_wireguard_test
         else []
     )
+    storage = host.engine.storage if isinstance(host.engine, Engine) else ""
+    lacks_anchors = storage and host.before and not any(ANCHOR_LABEL in c.labels for c in host.containers)
+    hidden = [make_drivers_question(get_docker_data_root(host))] if lacks_anchors else []
     sent_at = clock.monotonic()
     answers = ask_all(
         reader,
@@ -134,6 +141,7 @@ def gather_machine(
         *([openings.missing_rules_question] if host.openings else []),
         firewalld_reload.question,
         *trials,
+        *hidden,
     )
     received_at = clock.monotonic()
     return Machine(
@@ -149,6 +157,7 @@ def gather_machine(
         lacks_rules_in=answers[openings.missing_rules_question] if host.openings else (),
         forwarding=answers[forwarding.question],
         reload=answers[firewalld_reload.question],
+        former_drivers=frozenset(name for question in hidden for name in answers[question]) - {storage},
         no_wireguard="".join(
             kernel.parse_link_errors(answers[trial], WIREGUARD_LINK_KIND).get("wg", "") for trial in trials
         ),

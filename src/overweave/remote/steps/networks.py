@@ -9,7 +9,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from typing import Any
 
+from overweave.agent.model.former_subnets import FORMER_SUBNETS_FILE, format_former_subnets
 from overweave.agent.model.labels import ROUTED_LABEL
+from overweave.core.command import change_script
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.errors import DeadlineExceeded, EngineError, StoreError
@@ -33,6 +35,7 @@ from .context import RETRY_SECONDS, StepContext
 from .remedy import Phase, Remedy
 from .swarm import InitSwarm
 
+_APPEND_SCRIPT = 'umask 077; mkdir -p "${1%/*}" && printf %s "$2" >> "$1"'
 IN_USE_BY_TASK = "is in use by task"
 RELEASE_SECONDS = 65.0
 """How late an engine may release an attachment: it may hang twice for 30 s in joining the gossip."""
@@ -121,8 +124,8 @@ class RemoveNetwork(HostStep):
     """Remove a Docker network.
 
     If the network is being replaced, ``former`` is its old specification, from which a rollback recreates
-    it. With None, the removal is final. ``swarm_ends`` says that the same plan dissolves the swarm, which
-    removes its networks in any case.
+    it, and the host notes its subnets for `check`. With None, the removal is final. ``swarm_ends`` says that
+    the same plan dissolves the swarm, which removes its networks in any case.
     """
 
     name: str
@@ -137,6 +140,10 @@ class RemoveNetwork(HostStep):
         """Remove the network, clearing endpoints that Overweave's own containers have left if they prevent
         that. Raises `EngineError` if the network is in use."""
         engine = context.engine(self.host)
+        if self.former:
+            subnets = (pool["Subnet"] for pool in self.former["IPAM"]["Config"])
+            note = format_former_subnets(self.name, subnets)
+            context.do(self.host, change_script(_APPEND_SCRIPT, FORMER_SUBNETS_FILE, note))
 
         def try_remove_network() -> None:
             try:

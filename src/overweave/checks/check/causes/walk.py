@@ -131,7 +131,9 @@ class PathWalk:
         packet = self._translate(place, packet)
         if place.find_holder(packet.destination):
             # If NAT that we can't read leads on to a container, the rules for input don't apply.
-            if place is (self._source if packet.established else self._target):
+            end = self._source if packet.established else self._target
+            # A target of the inventory may be a port of the client's own host, which docker-proxy serves.
+            if place is end or (not end and self._has_ended_in(place)):
                 yield from self._check_filters(place, replace(packet, dnat=False))
             else:
                 yield from self._check_route(place, packet, Route())
