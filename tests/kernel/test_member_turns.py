@@ -95,8 +95,16 @@ def test_update_and_rollback_replace_one_member_at_a_time(quorum):
     assert (quorum.list_versions(), quorum.has_asked) == ([1, 1, 1], False)
 
 
+def migrate_at_start(host, member):
+    """Let the next containers of a host change a file of a member, so that no undo takes it back."""
+    row, on_start = host.engine.locate(f"{member.mounts[0]['Source']}/row"), host.engine.on_start
+    row.write_text("old")
+    host.engine.on_start = lambda container: (on_start(container), row.write_text("migrated"))
+
+
 def test_bad_release_takes_one_member_also_when_it_is_repeated(quorum):
-    quorum.start().write_version(2, is_bad=True)
+    quorum.start().write_version(2, is_bad=True, image="member:2")
+    migrate_at_start(quorum.a, quorum.find(quorum.a, "m1"))
     for _ in range(2):
         with pytest.raises(OverweaveError, match="service m1 is unhealthy"):
             quorum.change("up")
@@ -258,7 +266,8 @@ def test_undo_of_a_bad_release_replaces_only_the_bad_member(voters):
 def test_undo_stops_no_healthy_member_beside_one_that_stays_down(voters):
     voters.write_version(1, {"m2": describe_member("m2")}, volumes=[])
     voters.change(f"up {APART}")
-    voters.write_version(2, {"m2": describe_member("m2", 2, is_bad=True)}, volumes=[])
+    migrate_at_start(voters.b, voters.find(voters.b, "m2"))
+    voters.write_version(2, {"m2": describe_member("m2", 2, is_bad=True, image="member:2")}, volumes=[])
     with pytest.raises(
         OverweaveError, match="m1 stays at the new version, because its cluster lacks m2 on b"
     ):

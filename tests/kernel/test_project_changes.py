@@ -79,12 +79,13 @@ def test_rollback_goes_to_what_ran_before_and_runs_no_job(shop):
 def test_undo_needs_no_pruned_job_keeps_the_database_upgraded_and_names_the_migration(shop):
     for host in shop.start().hosts:
         host.engine.prune()
+    shop.c.engine.on_start = lambda container: shop.write(shop.c, "row", "migrated")
     with pytest.raises(OverweaveError) as raised:
         shop.release(db_version=2, fault="api")
-    assert [line.partition(",")[0] for line in raised.value.also] == [
-        "shop is back at release 1",
-        "db stays at the new version",
-        "migrate has run",
+    assert [line.partition(";")[0] for line in raised.value.also] == [
+        "shop is only partly undone: db stays at the new version, because /data/row has been changed on c",
+        "api, reader has gone back to release 1",
+        "migrate has run, and no migration is undone",
     ]
     assert [*map(shop.list_versions, ("api", "reader", "db"))] == [{"a": 1}, {"a": 1}, {"c": 2}]
     assert "half done" in str(shop.fail("drain c --move-data"))

@@ -102,7 +102,7 @@ def read_variable(project, number, service, name="V"):
     return project.on(number, f"docker compose exec -T {service} env | sed -n s/^{name}=//p").strip()
 
 
-def test_services_that_stop_first_are_restored_unless_they_have_data(hosts):
+def test_services_that_stop_first_are_restored_also_with_data(hosts):
     shop = Project(hosts, "shop")
     shop.write(SHOP_FILES)
     subprocess.run(
@@ -122,18 +122,13 @@ def test_services_that_stop_first_are_restored_unless_they_have_data(hosts):
         "has no health check)"
     ) in " ".join(failed.out.split())
     assert "no such table" in failed.said
-    assert "db stays at the new version" in failed.said
-    assert [read_variable(shop, 1, "db"), read_variable(shop, 2, "worker")] == ["2", "1"]
+    assert "shop is back at release 1" in failed.said
+    assert "PASSWORD has its former value again" in failed.said
+    assert [read_variable(shop, 1, "db"), read_variable(shop, 2, "worker")] == ["1", "1"]
     before = shop.list_containers()
     shop.on(1, "docker compose up -d db; docker compose up -d --no-deps --no-recreate web")
     assert shop.list_containers()["db@1"] == before["db@1"]
     assert shop.on(1, "curl -s 127.0.0.1:8090") == "1"
-    assert "db stays at the new version" in shop.up().said
-    assert shop.list_containers()["db@1"] == before["db@1"]
-    assert "an update of db in project shop is half done" in shop.fab("check").out
-
-    with shop.expect_restarts("db@1"):
-        roll_back(shop).ok()
     assert read_variable(shop, 1, "db", "PASSWORD") == "pa$s word"
 
     for version in "234":

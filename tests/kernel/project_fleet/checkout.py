@@ -86,5 +86,6 @@ class Checkout:
             "reader": {"image": "web", "volumes": ["./www:/www:ro"], "environment": environment},
             **self.more,
         }
-        more = {"environment": {"VERSION": str(self.db_version)}, **self._describe_hiding()}
+        image = f"db-volume:{self.db_version}" if self.db_version > 1 else "db-volume"
+        more = {"image": image, "environment": {"VERSION": str(self.db_version)}, **self._describe_hiding()}
         write_project(self.folder, self.service, self.mount, others, **more)

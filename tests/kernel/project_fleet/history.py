@@ -63,6 +63,7 @@ if not IS_FORMER:
     WEIGHTS |= {"crash_container": 2, "recreate_by_hand": 2, "run_by_hand": 2, "restart_engine": 1}
     WEIGHTS |= {"hide_data": 3, "share_data": 2, "lose_host_during_move": 2}
 STATELESS = ("api", "blog")
+API_IS_BACK = r"shop is back at release|api\b.* has gone back to release"
 
 
 def locate_path(container, path):
@@ -338,7 +339,7 @@ class History(Operator):
             self.examine_success(was_settled)
         elif ending != REFUSED:
             self.is_settled = False
-        if ending == FAILED and was_settled and "shop is back at release" in str(self.error):
+        if ending == FAILED and was_settled and re.search(API_IS_BACK, str(self.error)):
             apis = [container for _, container in self.list_running("api")]
             if self.list_versions("api") != former or any(api.health != "healthy" for api in apis):
                 self.broken.append(f"the undo has left the api at {self.list_versions('api')}, not {former}")

@@ -4,7 +4,8 @@
    upload that `up` has shipped may follow its service to another host.
 2. A service with data starts with all of it, unless a command has said otherwise, and never beside another
    writer.
-3. Only `up` runs a job, and only `rollback` gives a database an older version.
+3. Only `up` runs a job, and only `rollback` starts a database on data that a newer version has changed. Each
+   even version migrates the data, and the others only add rows.
 4. No client reaches a database that fails over before it has its backup.
 5. After the first printed remedy of each refusal, a service goes on with every row that is not lost for good.
 """
@@ -146,7 +147,11 @@ class Witness:
             self.broken.append("clients reach the database before its restore")
         if version < self.db_versions.get((host.name, source), 0):
             self.broken.append(f"{self.task} has given the database an older version")
-        self.db_versions[host.name, source] = version
+        schema = host.engine.locate(f"{source}/schema")
+        if not schema.exists() or (version % 2 == 0 and schema.read_text() != f"schema {version}"):
+            self.db_versions[host.name, source] = version if schema.exists() else 0
+            schema.parent.mkdir(parents=True, exist_ok=True)
+            schema.write_text(f"schema {version}")
         self.write_row(host, container)
 
     def put_file(self, host, path, kind):

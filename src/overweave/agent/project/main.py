@@ -31,6 +31,7 @@ from overweave.agent.project.base.records import mark_host, read_drain, update_r
 from overweave.agent.project.containers.console import attach_docker
 from overweave.agent.project.containers.written_files import survey_written_files
 from overweave.agent.project.data.archives import receive_archive, send_archive
+from overweave.agent.project.data.census import compare_censuses
 from overweave.agent.project.data.copies import inspect_copies, list_copies, remove_copy
 from overweave.agent.project.data.disks import forget_disk
 from overweave.agent.project.data.holes import fetch_sparse_files, serve_sparse_files
@@ -127,6 +128,7 @@ READING: tuple[Any, ...] = (
     list_rescues,
     survey_written_files,
     survey_remains,
+    compare_censuses,
     read_history,
     read_drain,
     read_snapshot,

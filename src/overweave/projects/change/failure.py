@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 
-from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, OverweaveError
+from overweave.agent.project.data.census import compare_censuses
+from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, OverweaveError, Refused
 from overweave.deploy.changes import apply_plan
 from overweave.fleet.session import Session
 from overweave.projects.data.stranded import Stranded, find_stranded
 from overweave.projects.planning.model import ProjectPlan
+from overweave.projects.releases.history import find_history
 from overweave.projects.steps.one_offs import ReturnTags
 from overweave.projects.steps.services import StartServices
 from overweave.projects.survey.facts import survey_host, survey_project
+from overweave.projects.survey.member_health import revise_health
 from overweave.projects.survey.remote import forget_programs
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.steps import Stage, make_plan
@@ -20,7 +24,7 @@ from overweave.remote.steps import Stage, make_plan
 from .model import Change
 from .networks import find_faults_below
 from .plan import ChangePlan
-from .undo import for_undo
+from .undo import Undoing, for_undo
 
 DescribeStranded = Callable[[ChangePlan, Sequence[Stranded]], Iterable[str]]
 """Words the services that a failure has left between two hosts."""
@@ -105,19 +109,20 @@ def _undo_projects(
     }
     arrived = {p.name: [name for name in p.moving if (p.name, name) in started] for p in planned.projects}
     joint = [name for project in planned.projects if project.is_joint for name in arrived[project.name]]
+
+    def announce_and_undo(change: Change) -> None:
+        while unannounced:
+            # Only the reason for the way back: the error at the end has the log.
+            cause = unannounced.pop(0)
+            session.progress(cause.host, cause.message.partition("\n")[0].removesuffix(":"))
+        undo(change)
+
     for project in projects:
         try:
-            states = survey_project(session, project.name)
-            undoing = for_undo(
-                planned.change, project, states, joint if project.is_joint else arrived[project.name]
+            moved = joint if project.is_joint else arrived[project.name]
+            lines += _undo_project(
+                partial(_decide_undo, session, planned.change, project, moved), announce_and_undo
             )
-            if undoing.change:
-                while unannounced:
-                    # Only the reason for the way back: the error at the end has the log.
-                    cause = unannounced.pop(0)
-                    session.progress(cause.host, cause.message.partition("\n")[0].removesuffix(":"))
-                undo(undoing.change)
-            lines += undoing.lines
         except Interrupted:
             raise
         except OverweaveError as e:
@@ -127,3 +132,41 @@ def _undo_projects(
             f"{mark.host} stays marked as drained, until `overweave drain {mark.host} --undo` succeeds"
         )
     return lines
+
+
+def _decide_undo(
+    session: Session,
+    failed: Change,
+    project: ProjectPlan,
+    arrived: Collection[str],
+    refused: Mapping[str, str],
+) -> Undoing:
+    """Ask the hosts what a project and the files of its services are like now, and return the way back."""
+    states = revise_health(session, project.name, survey_project(session, project.name), project.members)
+    unfinished, remote = find_history(states)["unfinished"], project.bundle.remote
+    hosts = [host for host, state in states.items() if state.record["started"].keys() & unfinished]
+    comparisons = session.each(hosts, lambda host: remote.call(session, host, compare_censuses, unfinished))
+    return for_undo(failed, project, states, arrived, comparisons.all(), refused)
+
+
+def _undo_project(
+    decide: Callable[[Mapping[str, str]], Undoing], undo: Callable[[Change], None]
+) -> Sequence[str]:
+    """Take the way back, and return its lines. If a service with data turns out to have none, the other
+    services still go back."""
+    undoing = decide({})
+    while undoing.change:
+        try:
+            undo(undoing.change)
+            break
+        except (ConnectionProblem, Interrupted):
+            raise
+        except OverweaveError as e:
+            if not (tried := {*undoing.returning}):
+                raise
+            why = "its way back is refused: " + e.message.partition("\n")[0].removesuffix(":")
+            # Otherwise, a host may have found that a service has changed a file while it stopped.
+            undoing = decide(dict.fromkeys(tried, why) if isinstance(e, Refused) else {})
+            if not {*undoing.returning} < tried:
+                raise
+    return undoing.lines

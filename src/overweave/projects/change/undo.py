@@ -2,34 +2,50 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from overweave.agent.model.data_keys import describe_path
 from overweave.agent.model.releases import DRAIN, ROLLBACK, UNDO, UNDRAIN, UP, History
+from overweave.agent.model.secret_values import SECRET_NAME
 from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
+from overweave.core.wording import join_first_items
 from overweave.projects.planning.intent import Cause
 from overweave.projects.planning.members import is_well
 from overweave.projects.planning.model import ProjectPlan
-from overweave.projects.reading.kept_data import list_present_keepers
 from overweave.projects.releases.advice import advise_on_unfinished
 from overweave.projects.releases.history import Target, find_history
 from overweave.projects.releases.moves import list_former_hosts
 from overweave.projects.steps.members import describe_members
-from overweave.projects.survey.facts import States, find_placement, list_service_ids
+from overweave.projects.survey.facts import States, find_placement
 
 from .model import Change, Instructions, Kept, Networks
+from .returns import Comparisons, find_staying, list_replaced, list_upgraded
+
+BROKEN = "is still broken"
 
 
 class Undoing(NamedTuple):
-    """The change that leads back, if any, and the lines that say what has then become of the project."""
+    """The change that leads back, if any, and the lines that say what has then become of the project. The
+    ``returning`` services go back although they have data."""
 
     change: Change | None
     lines: Sequence[str] = ()
+    returning: Collection[str] = ()
 
 
-def for_undo(failed: Change, project: ProjectPlan, states: States, arrived: Collection[str]) -> Undoing:
+def for_undo(
+    failed: Change,
+    project: ProjectPlan,
+    states: States,
+    arrived: Collection[str],
+    comparisons: Comparisons,
+    refused: Mapping[str, str],
+) -> Undoing:
     """Return the way back from a change whose plan for a project has left the hosts in these states. The
-    ``arrived`` services have started on the data that has moved."""
+    ``arrived`` services have started on the data that has moved, and the ``refused`` ones stay for a reason
+    that an earlier try has shown."""
     name, before, history = project.name, project.states, find_history(states)
     has_run = any(state.has_record for state in before.values()) and not find_placement(before)["is_down"]
     has_run = has_run or bool(project.adoption)
@@ -40,48 +56,91 @@ def for_undo(failed: Change, project: ProjectPlan, states: States, arrived: Coll
     if arrived:
         return Undoing(None)  # The lines on the stranded services say more.
     if project.changes_data:
-        return Undoing(None, [f"{name} stays as it is, because the run has changed its data; {way_on}"])
-    if _is_paused(project, states):
-        return Undoing(None, [f"{name} stays as it is, as `failure_action: pause` says; {way_on}"])
-    replaced = {
-        n for n in project.bundle.services if _list_started_ids(states, n) - list_service_ids(before, n)
-    }
-    # An earlier run that has failed may have replaced some, too.
-    upgraded = list_present_keepers(states) & {
-        *replaced.difference(project.moving),
-        *find_history(before)["unfinished"],
-    }
-    upgraded -= _list_adopted_with_same_image(history, states)
-    if failed.cause.kind in (DRAIN, UNDRAIN):
-        # A move changes no version. If a service has written on its new host, the data's rules keep it there.
-        upgraded = set()
-    spared = _find_spared_members(project, states, upgraded)
-    change = _make_change(failed, project, states, {*upgraded, *spared})
-    left = sorted(upgraded & project.bundle.services.keys())
-    lines = [
-        f"{name} is back at release {history['current']}{', except for this:' if left or spared else ''}"
-    ]
-    lines = lines if change else []
-    version = "the older version" if failed.cause.kind == ROLLBACK else "the new version"
-    for lacking, names in group_by_key((lacking, service) for service, lacking in spared.items()).items():
-        advice = "" if left else f"; {_advise(failed, name, history, names)}"
-        lines.append(f"{', '.join(names)} stays at {version}, because its cluster lacks {lacking}{advice}")
-    if left:
-        lines.append(
-            f"{', '.join(left)} stays at {version}, which may have changed its data; "
-            f"{_advise(failed, name, history, left)}"
+        return Undoing(
+            None, [f"{name} {BROKEN}: it stays as it is, because the run has changed its data; {way_on}"]
         )
-    if jobs := sorted(replaced.intersection(project.outcomes.get("run", ()))):
+    if any(
+        project.bundle.services[n].update.failure_action == "pause" for n in _list_failing(project, states)
+    ):
+        return Undoing(
+            None, [f"{name} {BROKEN}: it stays as it is, as `failure_action: pause` says; {way_on}"]
+        )
+    # A move changes no version. If a service has written on its new host, the data's rules keep it there.
+    is_move = failed.cause.kind in (DRAIN, UNDRAIN)
+    upgraded = set() if is_move else list_upgraded(project, states, comparisons)
+    staying = {} if is_move else {**refused, **find_staying(project, states, comparisons)}
+    spared = _find_spared_members(project, states, staying)
+    staying |= {service: f"its cluster lacks {lacking}" for service, lacking in spared.items()}
+    change = _make_change(failed, project, states, staying.keys())
+    own = {service: why for service, why in sorted(staying.items()) if service in project.bundle.services}
+    back = _list_started(project, states) - staying.keys() - {*project.outcomes.get("run", ())}
+    back &= history["running"].keys() if change else set()
+    lines = [*_describe_versions(failed, project, states, own, back)] if own or change else []
+    if jobs := sorted(list_replaced(project, states).intersection(project.outcomes.get("run", ()))):
         lines.append(f"{', '.join(jobs)} has run, and no migration is undone")
-    return Undoing(change, lines)
+    if failed.cause.kind == UP:
+        lines += _describe_secrets(project, back)
+    return Undoing(change, lines, upgraded - staying.keys())
 
 
-def _find_spared_members(project: ProjectPlan, states: States, upgraded: Collection[str]) -> dict[str, str]:
+def _describe_versions(
+    failed: Change, project: ProjectPlan, states: States, staying: Mapping[str, str], back: Collection[str]
+) -> Iterator[str]:
+    """Yield what stays, with the command for it, and then what has gone ``back``."""
+    name, history, failing = project.name, find_history(states), _list_failing(project, states)
+    if not staying:
+        yield f"{name} is back at release {history['current']}"
+        return
+    version = "the older version" if failed.cause.kind == ROLLBACK else "the new version"
+    groups = group_by_key((staying[n], n) for n in sorted(staying, key=lambda n: n not in failing))
+    reasons = "; ".join(
+        f"{', '.join(names)} stays at {version}, because {why}" for why, names in groups.items()
+    )
+    if not failing.isdisjoint(staying) or not (failing or back):
+        verdict = BROKEN
+    else:
+        # A failed visit names no service.
+        verdict = "is only partly undone" if failing else "may still be broken"
+    yield f"{name} {verdict}: {reasons}; {_advise(failed, name, history, staying)}"
+    if back:
+        yield f"{', '.join(sorted(back))} has gone back to release {history['current']}"
+
+
+def _describe_secrets(project: ProjectPlan, back: Collection[str]) -> Iterator[str]:
+    """Yield the warning for the services that have former passwords again, which may no longer be valid."""
+    bundle = project.bundle
+    used = {variable for name in back for variable in bundle.digest_variables(name)}
+    attached = {describe_path(path) for name in back for path in bundle.services[name].attached}
+    names = [name for name in project.variables if name in used and SECRET_NAME.search(name)]
+    if names := [*names, *(path for path in project.attachments if path in attached)]:
+        yield (
+            f"{to_safe_line(join_first_items(names, 5), 300)} has its former value again. If that is no "
+            "longer valid, run `overweave up` with the new value and the former code"
+        )
+
+
+def _list_started(project: ProjectPlan, states: States) -> set[str]:
+    """Return the services that the run has reached, even if their new containers are gone."""
+    return list_replaced(project, states) | {
+        name
+        for host, state in states.items()
+        for name, last in state.record["started"].items()
+        if name in project.started and last != project.states[host].record["started"].get(name)
+    }
+
+
+def _list_failing(project: ProjectPlan, states: States) -> set[str]:
+    """Return the run's services whose last start on some host has not ended well."""
+    starts = (start for state in states.values() for start in state.record["started"].items())
+    return {name for name, last in starts if not last["is_ready"]} & project.bundle.services.keys()
+
+
+def _find_spared_members(project: ProjectPlan, states: States, staying: Collection[str]) -> dict[str, str]:
     """Return the services that can't go back, each with the members whose absence forbids that. Nobody is
     asked about an undo, so it stops no healthy member beside one that the run has lost and it won't mend."""
 
     def is_replaced(name: str, host: str) -> bool:
-        return bool(_list_started_ids({host: states[host]}, name) - list_service_ids(project.states, name))
+        return name in list_replaced(project, states, host)
 
     spared = {}
     for found in (found for found in project.sets if found.takes_turns):
@@ -90,30 +149,12 @@ def _find_spared_members(project: ProjectPlan, states: States, upgraded: Collect
         lost = [
             (n, host)
             for n, host in sick
-            if n in upgraded or (states[host].runs(n) and not is_replaced(n, host))
+            if n in staying or (states[host].runs(n) and not is_replaced(n, host))
         ]
         for name, host in counted:
-            if lost and name not in upgraded and (name, host) not in sick and is_replaced(name, host):
+            if lost and name not in staying and (name, host) not in sick and is_replaced(name, host):
                 spared[name] = describe_members(lost)
     return spared
-
-
-def _list_started_ids(states: States, service: str) -> set[str]:
-    """Return the IDs of a service's containers, without those that were only created."""
-    containers = (container for state in states.values() for container in state.list_containers(service))
-    return {container.id for container in containers if container.state != "created"}
-
-
-def _list_adopted_with_same_image(history: History, states: States) -> set[str]:
-    """Return the services that still have the image which plain Compose ran, so that no newer version has had
-    their data."""
-    return {
-        name
-        for name, version in history["running"].items()
-        if "adopted" in version
-        and {c.image_content for state in states.values() for c in state.list_containers(name)}
-        <= {*version["images"][""]}
-    }
 
 
 def _advise(failed: Change, project: str, history: History, services: Collection[str]) -> str:
@@ -122,21 +163,10 @@ def _advise(failed: Change, project: str, history: History, services: Collection
     return advise_on_unfinished(project, history, services)
 
 
-def _is_paused(project: ProjectPlan, states: States) -> bool:
-    failing = {
-        name
-        for state in states.values()
-        for name, last in state.record["started"].items()
-        if not last["is_ready"]
-    }
-    services = project.bundle.services
-    return any(services[name].update.failure_action == "pause" for name in failing & services.keys())
-
-
 def _make_change(
-    failed: Change, project: ProjectPlan, states: States, upgraded: Collection[str]
+    failed: Change, project: ProjectPlan, states: States, staying: Collection[str]
 ) -> Change | None:
-    """Return the change to the versions and places of before, except for the ``upgraded`` services."""
+    """Return the change to the versions and places of before, except for the ``staying`` services."""
     history, former, own = (
         find_history(states),
         find_placement(project.states),
@@ -144,7 +174,7 @@ def _make_change(
     )
     if project.adoption:
         former = former | {"services": list_former_hosts(project.states)}
-    left = {*upgraded, *({*history["unfinished"]} - own)}
+    left = {*staying, *({*history["unfinished"]} - own)}
     versions = {name: found for name, found in history["running"].items() if name in former["services"]}
     if not versions.keys() & own - left:
         return None

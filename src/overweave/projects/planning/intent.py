@@ -45,7 +45,7 @@ class OneOffWish(NamedTuple):
 
 class Cause(NamedTuple):
     """The change as the hosts record it: its kind, the host that it is about, and the release and the
-    services of a rollback. The planner decides nothing by it."""
+    services of a rollback. The planner only tells an undo by it."""
 
     kind: str = UP
     host: str = ""

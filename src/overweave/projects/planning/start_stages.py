@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator
 from functools import cached_property
 
 from overweave.agent.model.placement import Deployment
+from overweave.agent.model.releases import UNDO
 from overweave.agent.project.readiness.waiting import Expectation
 from overweave.agent.project.services.keeping import KeepingOrder
 from overweave.core.grouping import group_by_key
@@ -195,6 +196,10 @@ class StartPlanner:
                 replicas={name: services[name].replicas for name in names},
                 overlapping=[name for name in names if services[name].update.order == START_FIRST],
                 returning=self._list_returning(host, names),
+                compared=[
+                    n for n in names if n in self.decided.kept_data and not services[n].update.may_go_back
+                ],
+                is_undo=self.intent.cause.kind == UNDO,
             ),
             data=self.data.list_keys(*names),
             named=list(self.data.name_volumes(host, names)),

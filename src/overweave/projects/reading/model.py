@@ -134,6 +134,11 @@ class UpdateConfig:
     obstacles: tuple[Obstacle, ...]
     port_ranges: tuple[Ports, ...]
 
+    @property
+    def may_go_back(self) -> bool:
+        """Whether the user has said that the former version can run on what the new one has written."""
+        return self.order == "start-first" or self.failure_action == "rollback"
+
 
 @dataclass(frozen=True, repr=False)
 class Service:

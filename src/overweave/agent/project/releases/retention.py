@@ -20,6 +20,7 @@ from overweave.agent.model.releases import (
 )
 from overweave.agent.project.base.host_project import HostProject, run_program
 from overweave.agent.project.base.state import list_entries, read_records
+from overweave.agent.project.data.census import remove_censuses
 from overweave.agent.project.files.staged_files import remove_stagings
 from overweave.agent.project.images.identity import (
     digest_content,
@@ -59,6 +60,7 @@ def update_history(project: HostProject, history: History, prunes: bool) -> None
     for name, (_, key) in project.record["built"].items():
         project.note_own_image(key, name)
     project.save_record()
+    remove_censuses(project, history["unfinished"])
     if prunes:
         versions = list_versions(history)
         contents = collect_image_contents(versions) | {image.content for image in in_use}
@@ -72,6 +74,7 @@ def remove_releases(project: HostProject) -> None:
     record["history"] = make_empty_history()
     shutil.rmtree(project.releases_folder, ignore_errors=True)
     remove_stagings(project)
+    remove_censuses(project, ())
     named = (*record["own_images"].values(), *record["pulled_images"].values())
     _prune_images(project, set(), {name for names in named for name in names})
 

@@ -33,12 +33,16 @@ class KeepingOrder(TypedDict):
     - ``replicas``: how many containers each is to have here.
     - ``overlapping``: those whose `update_config` has them start first, so that none can restart in place.
     - ``returning``: those that come back after a drain or a failure, and get the files that they have left.
+    - ``compared``: those that an undo gives their former image only if their files are unchanged.
+    - ``is_undo``: they go back after a failure.
     """
 
     copied: Copied
     replicas: dict[str, int]
     overlapping: Sequence[str]
     returning: Sequence[str]
+    compared: Sequence[str]
+    is_undo: bool
 
 
 def is_edited(last: Started | None, wanted: Started) -> bool:

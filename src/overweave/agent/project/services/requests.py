@@ -32,6 +32,7 @@ from overweave.agent.project.inspection import digest_inputs
 from overweave.agent.project.releases.retention import remove_releases
 from overweave.agent.runtime.serving import hide_containers
 
+from .downgrades import CensusTaker, stop_unless_changed
 from .hooks import Hook, run_hooks
 from .keeping import Keeper, KeepingOrder, is_edited
 from .replacement import Rollout, RolloutOrder, drain_containers, replace_containers
@@ -64,8 +65,12 @@ def start_services(
     record, restarted, before = project.record, [], dict(project.record["started"])
     rolling = {order["service"]: order for order in rollouts}
     clear_leftovers(project, services)
-    former, definitions = _list_ids(project, services), Definitions(project)
+    former, definitions, censuses = _list_ids(project, services), Definitions(project), CensusTaker(project)
     broken = find_broken_services(project, definitions, services)
+    if keeping["is_undo"]:
+        stop_unless_changed(project, services)
+    else:
+        censuses.list_files(definitions, services, keeping["compared"])
     unchanged = {
         name for name in services.keys() & before if before[name]["settings"] == services[name]["settings"]
     }
@@ -95,7 +100,8 @@ def start_services(
     claim_data(project, data, named)
     outdated = former.keys() & {*record["outdated"]}
     # With other settings, a network that the files lack may be one that they had.
-    starter = Starter(project, no_deps=no_deps, further={n: broken[n] for n in unchanged & broken.keys()})
+    further = {name: broken[name] for name in unchanged & broken.keys()}
+    starter = Starter(project, no_deps=no_deps, further=further, on_start=censuses.note_start)
     try:
         edited = {name for name in former if is_edited(before.get(name), services[name])}
         keeper = Keeper(project, starter, keeping, seconds)
@@ -126,6 +132,7 @@ def start_services(
         _record_failure(project, definitions, services, former, {n: before[n] for n in remade & unchanged})
         raise
     finally:
+        censuses.finish()
         observe_data(project, list_used_keys(project, services))
         project.save_record()
 

@@ -32,13 +32,19 @@ RECREATION = re.compile(r"Container (\S+)\s+Recreate")
 
 class Starter:
     """Starts services during one request. With ``no_deps``, Compose leaves their dependencies alone. The new
-    containers of the services in ``further`` also get those networks."""
+    containers of the services in ``further`` also get those networks. ``on_start`` gets the services whose
+    containers are about to start, when those that stop first have stopped."""
 
     def __init__(
-        self, project: HostProject, *, no_deps: bool, further: Mapping[str, FurtherNetworks] | None = None
+        self,
+        project: HostProject,
+        *,
+        no_deps: bool,
+        further: Mapping[str, FurtherNetworks] | None = None,
+        on_start: Callable[[Collection[str]], None] = lambda names: None,
     ) -> None:
         self._project, self._no_deps, self.pinner = project, no_deps, Pinner(project)
-        self._further = further or {}
+        self._further, self._on_start = further or {}, on_start
 
     def run_compose(
         self, names: Iterable[str], *options: str, variables: Mapping[str, str] | None = None
@@ -61,6 +67,7 @@ class Starter:
         hand_over_rescues(self._project, names)
         # Compose may start what they depend on, too.
         label_mounts(self._project, names if self._no_deps else self._project.record["started"])
+        self._on_start(names)
         try:
             if changes := self._relax_dependencies():
                 with override_services(self._project, changes) as variables:

@@ -1,0 +1,106 @@
+"""Gathers the evidence by which an undo gives a service with data its former image, and checks it last."""
+
+from __future__ import annotations
+
+import threading
+import time
+from typing import TYPE_CHECKING, Any
+
+from overweave.agent.project.base.frames import Failure
+from overweave.agent.project.base.host_project import HostProject, run_program
+from overweave.agent.project.data.census import Census, compare_censuses, has_census, remove_censuses
+from overweave.agent.project.images.identity import inspect_container_image, inspect_image
+from overweave.agent.runtime.serving import hide_containers
+
+from .hooks import read_stop_hooks, run_hooks
+from .replacement import drain_containers
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from overweave.agent.project.comparison.recording import Definitions
+
+
+def _get_released_images(project: HostProject, service: str) -> list[str]:
+    """Return the contents of the image with which a service was last whole."""
+    version = project.record["history"]["running"].get(service)
+    return version["images"].get("", []) if version else []
+
+
+def _list_unreleased(project: HostProject, service: str) -> list[Any]:
+    """Return a service's containers that have another image than that."""
+    released = _get_released_images(project, service)
+    entries = project.list_entries([service])
+    return [entry for entry in entries if inspect_container_image(project, entry).content not in released]
+
+
+class CensusTaker:
+    """Takes the censuses of one request."""
+
+    def __init__(self, project: HostProject) -> None:
+        self._project = project
+        self._waiting: dict[str, Census] = {}
+        self._threads: list[threading.Thread] = []
+
+    def list_files(
+        self, definitions: Definitions, starting: Collection[str], compared: Collection[str]
+    ) -> None:
+        """List the files of those ``compared`` services that leave the image of their release. The other
+        ``starting`` ones need no census any more."""
+        project = self._project
+        remove_censuses(project, project.record["started"].keys() - ({*starting} - {*compared}))
+        for name in compared:
+            entries = project.list_entries([name])
+            if not entries or has_census(project, name) or _list_unreleased(project, name):
+                continue
+            image = (definitions.read(name) or {}).get("image")
+            if not image or inspect_image(project, image).content not in _get_released_images(project, name):
+                containers = (project.engine.get(f"/containers/{entry['Id']}/json") for entry in entries)
+                self._waiting[name] = Census(project, name, filter(None, containers))
+                self._waiting[name].list_files()
+
+    def note_start(self, services: Collection[str]) -> None:
+        """Have the censuses of some services saved. It returns at once, so that they are down no longer."""
+        for name in self._waiting.keys() & services:
+            self._threads.append(
+                threading.Thread(target=self._waiting.pop(name).save, args=(time.time_ns(),))
+            )
+            self._threads[-1].start()
+
+    def finish(self) -> None:
+        for thread in self._threads:
+            thread.join()
+
+
+def stop_unless_changed(project: HostProject, services: Iterable[str]) -> None:
+    """Stop the containers of a failed release, and compare their files once more: a server such as Redis
+    writes only when it stops. If one has changed, start them all again, and raise `Failure`."""
+    entries = {name: _list_unreleased(project, name) for name in services if has_census(project, name)}
+    running = {
+        name: [entry["Id"] for entry in own if entry["State"] in ("running", "restarting")]
+        for name, own in entries.items()
+    }
+    if not (ids := [key for own in running.values() for key in own]):
+        return
+    placed = project.record["placement"]["services"]
+    try:
+        # The other hosts' replicas get the requests meanwhile.
+        if shared := [key for name, own in running.items() if placed.get(name, [])[1:] for key in own]:
+            drain_containers(shared, 0)
+        for name, own in running.items():
+            run_hooks(read_stop_hooks(project, name), own)
+        run_program("the containers can't be stopped", "docker", "stop", *ids)
+    finally:
+        hide_containers(())
+    for name, change in compare_censuses(project, entries).items():
+        if change:
+            _restore_tag(project, entries[name])
+            run_program("the containers can't be started", "docker", "start", *ids)
+            raise Failure(f"service {name} can't go back, because {change}")
+
+
+def _restore_tag(project: HostProject, entries: Iterable[Any]) -> None:
+    """Let the name of some containers' image mean that again. The undo may have moved it to the former."""
+    for entry in entries:
+        if container := project.engine.get(f"/containers/{entry['Id']}/json"):
+            run_program("", "docker", "tag", container["Image"], container["Config"]["Image"])

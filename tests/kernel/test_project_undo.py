@@ -1,0 +1,148 @@
+"""Which services with data go back after a release has failed, and what the run then says."""
+
+import json
+import os
+import re
+import shlex
+import subprocess
+
+import pytest
+from tests.kernel.project_fleet import tool
+from tests.kernel.test_project_data import Shop
+
+from overweave.agent.model.placement import STATE_FOLDER
+from overweave.core.errors import OverweaveError
+
+pytestmark = pytest.mark.kernel
+
+
+class Blog(Shop):
+    """A web server with uploads on host b, and a worker without data."""
+
+    def begin(self, **more):
+        self.release(1, "--place=web=b", **more)
+        self.uploads = self.b.engine.locate(self.find(self.b, "web").mounts[0]["Source"])
+        (self.uploads / "2026").mkdir()
+        for name in ("2026/photo", "index"):
+            (self.uploads / name).write_text("one")
+        return self
+
+    def release(self, version, options="", *, crashing="", password="old", **more):
+        def describe(name):
+            environment = {"CRASH": str(int(name == crashing)), "PASSWORD": "${PASSWORD}"}
+            return {"image": f"{name}:${{TAG}}", "environment": environment}
+
+        web = describe("web") | {"volumes": ["uploads:/uploads"], **more}
+        services = {"web": web, "worker": describe("worker") | {"depends_on": ["web"]}}
+        self.folder.mkdir(exist_ok=True)
+        (self.folder / ".env").write_text(f"TAG={version}\nPASSWORD={password}\n")
+        (self.folder / "compose.yaml").write_text(
+            json.dumps({"services": services, "volumes": {"uploads": None}})
+        )
+        return self.type(f"up {options}")
+
+    def fail(self, version, script="", crashing="web", **more):
+        """Release a version whose web server runs a script in its uploads. Return the run's last lines."""
+
+        def start(container):
+            if container.service == "web" and container.config["environment"]["CRASH"] == "1":
+                self.run_script(script)
+
+        self.b.engine.on_start = start if script else self.b.engine.on_start
+        with pytest.raises(OverweaveError) as raised:
+            self.release(version, crashing=crashing, **more)
+        self.b.engine.on_start = lambda container: None
+        return raised.value.also
+
+    def run_script(self, script):
+        subprocess.run(script, shell=True, cwd=self.uploads, env={"PATH": os.defpath}, check=True)
+
+    def list_running(self, what=lambda container: container.config["image"]):
+        containers = (c for host in self.hosts for c in host.engine.containers if c.is_running)
+        return [what(c) for c in sorted(containers, key=lambda c: c.service)]
+
+    def list_images(self):
+        """Return the images by their content, since a release may run one under another name."""
+        engines = [host.engine for host in self.hosts]
+        names = {
+            key: name for e in engines for name, key in e.images.items() if re.fullmatch(r"w\w+:\d", name)
+        }
+        return self.list_running(lambda container: names[container.image_id])
+
+    def list_passwords(self):
+        return self.list_running(lambda container: container.config["environment"]["PASSWORD"])
+
+    def list_censuses(self):
+        return [path.name for path in self.b.engine.locate(STATE_FOLDER).glob("*.census*")]
+
+
+@pytest.fixture
+def blog(project_hosts, tmp_path):
+    yield Blog(project_hosts, tmp_path / "shop")
+    for host in project_hosts:
+        host.engine.on_start = lambda container: None
+
+
+def test_service_goes_back_after_new_uploads_and_what_entry_points_do(blog):
+    script = "mkdir 2027; touch 2026/other 2027/photo; chown -R 33 .; rm index; printf one > index"
+    assert blog.begin().fail(2, script) == ["shop is back at release 1"]
+    assert (blog.list_images(), (blog.uploads / "2027/photo").exists()) == (["web:1", "worker:1"], True)
+    assert (tool.list_findings(tool.open_session(blog.hosts)), blog.list_censuses()) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("script", "change"),
+    [("printf two > 2026/photo", "changed"), ("mv 2026/photo 2026/picture", "removed")],
+)
+def test_service_that_has_touched_a_file_stays_and_the_last_lines_say_so(blog, script, change):
+    (line,) = blog.begin().fail(2, script)
+    assert line == (
+        f"shop is still broken: web stays at the new version, because /uploads/2026/photo has been {change} "
+        "on b; `overweave rollback -p shop` returns to release 1"
+    )
+    # The next version touches nothing, and the data is still that of its predecessor.
+    assert blog.fail(3)[0] == line
+    blog.type(shlex.join(line.split("`")[1].split()[1:]))
+    assert (blog.list_images(), blog.list_censuses()) == (["web:1", "worker:1"], [])
+
+
+def test_what_the_old_container_does_while_it_stops_is_no_change(blog):
+    blog.begin().run_script("mkdir tmp; touch tmp/session pid")
+    blog.find(blog.b, "web").on_stop = lambda: blog.run_script("rm -r pid tmp; echo more >> 2026/photo")
+    assert blog.fail(2, "echo two > new") == ["shop is back at release 1"]
+
+
+def test_file_that_the_old_container_writes_as_it_stops_counts_as_its_own(blog):
+    blog.begin().find(blog.b, "web").on_stop = lambda: blog.run_script("echo one > dump")
+    assert "/uploads/dump has been changed" in blog.fail(2, "echo two > new; mv new dump")[0]
+
+
+def test_service_that_writes_only_when_it_stops_stays_and_the_others_go_back(blog):
+    def start(container):
+        if container.config["image"] == "web:2":
+            container.on_stop = lambda: blog.run_script("echo two > index")
+
+    blog.begin().b.engine.on_start = start
+    first, second = blog.fail(2, crashing="worker")
+    assert first.startswith(
+        "shop is only partly undone: web stays at the new version, because /uploads/index"
+    )
+    assert (second, blog.list_images()) == ("worker has gone back to release 1", ["web:2", "worker:1"])
+
+
+@pytest.mark.parametrize(
+    ("version", "update"), [(1, {}), (2, {"failure_action": "rollback"}), (2, {"order": "start-first"})]
+)
+def test_service_goes_back_with_the_same_image_or_on_the_users_word(blog, version, update):
+    blog.begin(container_name="web")
+    script = "echo two > index"
+    lines = blog.fail(version, script, container_name="web", deploy={"update_config": update})
+    assert (lines, blog.list_images()) == (["shop is back at release 1"], ["web:1", "worker:1"])
+
+
+def test_undo_names_a_password_that_it_takes_back(blog):
+    lines = blog.begin().fail(2, password="new")
+    assert (lines[1].partition(".")[0], blog.list_passwords()) == (
+        "PASSWORD has its former value again",
+        ["old", "old"],
+    )
