@@ -4,7 +4,6 @@ containers."""
 from __future__ import annotations
 
 import json
-import re
 from collections import Counter
 from contextlib import contextmanager
 
@@ -132,9 +131,9 @@ def test_stock_nginx_loses_no_request_in_updates_and_reaches_no_other_service(be
     site.write({"compose.yaml": published.replace(SERVERS, SERVERS.replace("8000", "8001"))})
     site.write_versions(1, 1)
     broken = site.up("--drain=1", "--timeout=10")
-    assert broken.status == 1, broken
-    assert f"no longer serves visitors: http://{bed.hosts[0].address}:8080/ answers 502" in broken.out
-    assert re.search("`overweave rollback[^`]*` returns to release 1", broken.out), broken.out
+    assert broken.status == 5, broken
+    assert f"no longer serves visitors: http://{bed.hosts[0].address}:8080/ answers 502" in broken.said
+    assert "site is back at release 1" in broken.said, broken
 
 
 @pytest.mark.parametrize("backend", ["swarm", "routed"])

@@ -66,7 +66,11 @@ def test_first_start_behind_traefik_takes_one_up_for_each_project(bed):
 
     # The fix for another project must not deploy this one's files.
     blinded = edge.up("--fleet-socket", "none", "--timeout", "15")
-    assert (blinded.status, "shop no longer serves visitors" in blinded.out) == (1, True), blinded
+    assert (blinded.status, "shop no longer serves visitors" in blinded.said) == (5, True), blinded
+    await_status(bed, "shop", 200)
+    # With nothing to go back to, the release stays.
+    edge.type("down", *edge.hosts, "--yes").ok()
+    edge.up("--fleet-socket", "none", "--timeout", "15")
     fix = find_command(shop.type("up", *shop.hosts), "up -p edge")
     type_command(bed, fix.replace("FILE", "edge") + " -y").ok()
     await_status(bed, "shop", 200)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import time
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -24,6 +25,8 @@ import http.server, os, sys, time
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         is_broken = os.environ["TEXT"] == "broken" or os.path.exists("/tmp/broken")
+        is_broken |= os.environ["TEXT"] == "picky" and os.path.exists("/marks/bad")
+        is_broken &= self.path != "/health"
         if is_broken:
             print("KeyError: PRICES, with", os.environ["DB_PASSWORD"], file=sys.stderr)
         self.send_response(500 if is_broken else 200)
@@ -31,7 +34,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.wfile.write(f"{os.environ['TEXT']} for {self.headers['X-Name']}".encode())
 
 time.sleep(float(os.environ["DELAY"]))
-http.server.ThreadingHTTPServer(("", 3000), Handler).serve_forever()
+port = 3001 if os.environ["TEXT"] == "elsewhere" else 3000
+http.server.ThreadingHTTPServer(("", port), Handler).serve_forever()
 """
 NGINX = """\
 user root root; pid /tmp/pid; error_log stderr; events {}
@@ -130,6 +134,8 @@ def test_broken_site_stays_red_until_its_rollback_and_no_other_port_gets_a_byte(
     shop.run("up", "--yes").ok()
 
     shop.write_release("broken")
+    paused = "    deploy: {update_config: {failure_action: pause}}\n  proxy:\n"
+    shop.write({"compose.yaml": SHOP.replace("  proxy:\n", paused) + OTHERS})
     failed = shop.run("up", "--yes", "--timeout=15")
     assert failed.status == 1
     assert f"no longer serves visitors: {first} answers 500" in failed.out
@@ -158,6 +164,65 @@ def test_broken_site_stays_red_until_its_rollback_and_no_other_port_gets_a_byte(
     assert moved["addresses"] == {"shop": [second]}
     shop.on(2, "docker exec $(docker ps -qf name=shop-app) touch /tmp/broken")
     assert shop.check() == {("visits.answer", "error")}
+
+
+def test_release_that_breaks_an_unlisted_site_is_undone(shop):
+    shop.write_files(SHOP)
+    shop.run("up", "--yes", "--place=app=host2").ok()
+    for text, timeout, answer in (("broken", 600, "answers 500"), ("elsewhere", 5, "answers 502")):
+        shop.write_release(text)
+        began = time.monotonic()
+        failed = shop.run("up", "--yes", f"--timeout={timeout}")
+        assert (failed.status, answer in failed.said, "is back at release 1" in failed.said) == (
+            5,
+            True,
+            True,
+        )
+        assert time.monotonic() - began < 90
+    assert shop.check() == set()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("status", [502, 503])
+def test_migration_of_three_minutes_is_not_undone(shop, status):
+    shop.write_files(SHOP)
+    page = f"error_page 502 504 ={status} @down; location @down {{ return {status}; }} location /"
+    shop.write({"site/nginx.conf": NGINX.replace("location /", page)})
+    shop.run("up", "--yes", "--place=app=host2").ok()
+    shop.write_release("slow", delay=180)
+    shop.run("up", "--yes").ok()
+    assert f'" {status} ' in shop.on(1, "docker logs shop-proxy-1 2>&1")
+
+
+def test_visits_reach_each_new_replica_behind_a_sticky_proxy(shop):
+    replicas = """\
+    healthcheck: {test: "wget -qO- 127.0.0.1:3000/health", interval: 2s}
+  proxy:
+"""
+    compose = SHOP.replace("  proxy:\n", replicas).replace(':/app.py:ro"', ':/app.py:ro", "/marks:/marks:ro"')
+    shop.write_files(compose)
+    sticky = NGINX.replace(
+        "  server {", "  upstream apps { hash $remote_addr; server app:3000; }\n  server {"
+    )
+    shop.write({"site/nginx.conf": sticky.replace("//app:3000", "//apps")})
+    shop.on(1, "mkdir /marks")
+    shop.on(2, "mkdir /marks; touch /marks/bad")
+    shop.run("up", "--yes", "--place=app=host1,host2").ok()
+
+    shop.write_release("broken")
+    with shop.expect_restarts():
+        failed = shop.run("up", "--yes")
+    assert (failed.status, "answers 500" in failed.said, "KeyError" in failed.said) == (5, True, True)
+
+    shop.write_release("picky")
+    failed = shop.run("up", "--yes")
+    assert (failed.status, "answers 500" in failed.said, "is back at release 1" in failed.said) == (
+        5,
+        True,
+        True,
+    )
+    shop.write_release("two")
+    shop.run("up", "--yes").ok()
 
 
 def test_release_that_fails_a_listed_visit_is_undone(shop):
@@ -196,7 +261,7 @@ def test_release_that_fails_a_listed_visit_is_undone(shop):
     assert shop.count_visits(1) == before
 
 
-def test_change_that_breaks_the_site_of_another_project_is_red(shop):
+def test_change_that_breaks_the_site_of_another_project_is_undone(shop):
     """Plain Compose has started the proxy, and `up` takes the application over."""
     shared = "networks: {default: {name: front, external: true}}\n"
     app, proxy = SHOP.replace("    depends_on: [app]\n", "").split("  proxy:\n")
@@ -215,10 +280,10 @@ def test_change_that_breaks_the_site_of_another_project_is_red(shop):
 
     shop.write_release("broken")
     failed = shop.run("up", "--yes", "--timeout=15")
-    assert failed.status == 1
-    assert "service proxy of project edge no longer serves visitors" in failed.out
-    assert "app | KeyError: PRICES" in failed.out
-    assert shop.run("up").status == 1
+    assert failed.status == 5
+    assert "service proxy of project edge no longer serves visitors" in failed.said
+    assert "app | KeyError: PRICES" in failed.said
+    assert "shop is back at release" in failed.said
     shop.write_release("two")
     shop.run("up", "--yes").ok()
     assert json.loads(shop.on(1, "cat /srv/overweave/.state/shop.json"))["answered"] == []

@@ -25,12 +25,12 @@ from overweave.projects.change.held_files import check_held_files
 from overweave.projects.change.model import Change, Checkout, Kept, Networks
 from overweave.projects.change.network_stops import add_network_stops
 from overweave.projects.change.plan import ChangePlan, Order, list_away, plan_change, read_orders
+from overweave.projects.change.release_visits import add_release_visits
 from overweave.projects.change.rounds import Round, plan_round
 from overweave.projects.change.verdict import check_result
 from overweave.projects.change.visits import (
     Rows,
     add_answered,
-    add_listed_visits,
     prepare_site_check,
     record_answers,
     visit_and_record,
@@ -235,7 +235,7 @@ class _Rounds:
         change, plan = planned.change, add_answered(plan, self.answered)
         # Whoever asks for a rollback wants that release, whatever the inventory expects of the present one.
         if change.undoes_failure and change.cause.kind != ROLLBACK:
-            plan = add_listed_visits(self.session, self.visits, plan, planned.projects)
+            plan = add_release_visits(self.session, self.visits, plan, planned.projects)
         if plan:
             apply_plan(self.session, plan, done)
 

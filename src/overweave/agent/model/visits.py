@@ -14,6 +14,7 @@ YOUNG_SECONDS = 30.0
 """A container may still be starting for so long, whoever has started it."""
 HUNG_UP, TLS_FAILURE = "closes the connection without an answer", "fails in TLS"
 REFUSED, UNREACHABLE = "refuses the connection", "can't be reached"
+BEFORE_SWITCH, AFTER_SWITCH = "before the switch", "after the switch"
 WRONG_NAME_STATUSES = (400, 421)
 LIMIT_STATUSES = (429, 503)
 """Those of a limit on the rate of requests. 503 is nginx's."""
@@ -218,6 +219,15 @@ def format_authority(scheme: str, name: str, port: int) -> str:
     return (f"[{name}]" if ":" in name else name) + ("" if port == DEFAULT_PORTS.get(scheme) else f":{port}")
 
 
+class StandbyVerdict(NamedTuple):
+    """The tool's answer to a host that asks about the visits `BEFORE_SWITCH`, or `AFTER_SWITCH`. If they have
+    failed, it has the ``problem``."""
+
+    is_pending: bool
+    problem: str = ""
+    hint: str = ""
+
+
 class VisitOrder(TypedDict, total=False):
     """Which visits a host is to make.
 
@@ -227,7 +237,7 @@ class VisitOrder(TypedDict, total=False):
     - ``settings``: by project, in place of the recorded ones.
     - ``is_patient``: a site that has never answered gets as much time as the others.
     - ``samples_replicas``: repeat those that pass, if their project has replicas. One may be bad.
-    - ``replicas``: by project, the most containers that a service has, if the tool knows better.
+    - ``replicas``: do so for these projects instead, each with the most containers of a service.
     - ``only``: no other sites than these.
     """
 

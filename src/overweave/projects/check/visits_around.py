@@ -24,10 +24,10 @@ from .placements import drop_accepted
 
 class VisitsAround:
     """The visits around one operation, which waits for sites as the user's ``timeout`` says. ``before`` has
-    the first ones, by host."""
+    the first ones, by host. ``has_sampled`` says that a release has already visited its replicas."""
 
     def __init__(self, timeout: float | None) -> None:
-        self._seconds = choose_patience(timeout)
+        self.timeout, self.has_sampled = timeout, False
         self._order = VisitOrder()
         self.before: dict[str, list[Visit]] = {}
 
@@ -37,12 +37,17 @@ class VisitsAround:
         hosts: Collection[str],
         networks: Collection[str],
         settings: Mapping[str, VisitSettings] | None = None,
+        replicas: Mapping[str, int] | None = None,
     ) -> None:
         """Visit the sites of all projects, and of all Compose projects on some networks. ``settings`` replace
-        those that the hosts have for a project. A further call adds to the results."""
+        those that the hosts have for a project, and the sites of the projects in ``replicas`` are sampled.
+        A further call adds to the results."""
         spared = spare_projects(read_entries(session, only_unvisited=True))
         self._order = VisitOrder(
-            networks=sorted(networks), settings={**(settings or {}), **spared}, is_patient=True
+            networks=sorted(networks),
+            settings={**(settings or {}), **spared},
+            is_patient=True,
+            replicas={**(replicas or {})},
         )
         session.progress("", Activity("visiting the sites before the change"))
         for host, visits in visit_hosts(session, hosts, self._order).items():
@@ -55,7 +60,11 @@ class VisitsAround:
         hosts. ``started`` has each project and service that the change has started."""
         before = {host: visits for host, visits in self.before.items() if host in session.hosts}
         order = order_second_visits(projects, before, self._order)
-        return SiteCheck(session, order, before=before, started=started, seconds=self._seconds)
+        if self.has_sampled:
+            order["samples_replicas"] = False
+        return SiteCheck(
+            session, order, before=before, started=started, seconds=choose_patience(self.timeout)
+        )
 
     def judge_sites(self, session: Session, started: Collection[tuple[str, str]]) -> Sequence[Finding]:
         """Make that check for the projects of the ``started`` services, and return its findings."""

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.addresses import Question
 from overweave.agent.model.data_keys import describe_data
@@ -35,6 +37,9 @@ from overweave.remote.undo import UndoRecord, render_start_containers
 from .addresses import call_with_addresses
 from .base import ProjectStep, explain_failure
 from .data_hosts import watch_data_hosts
+
+if TYPE_CHECKING:
+    from overweave.projects.visits.breakage import StandbyJudge
 
 RETRY_HINT = "nothing after it was touched. Correct the cause, and run the same command again"
 WAIT_SECONDS = 600.0
@@ -74,6 +79,7 @@ class StartServices(ServiceStep):
     - ``rollouts``: for those whose containers are replaced in steps.
     - ``data``: the keys of the data that is this host's from now on; ``named`` as in `DataPlan`.
     - ``spared``: those of the running containers that are adopted as they are.
+    - ``standby``: makes the visits of the rollouts that have them.
     """
 
     starts_containers = True
@@ -90,6 +96,7 @@ class StartServices(ServiceStep):
     seconds: float
     addresses: AddressScope = field(repr=False)
     spared: Collection[str] = ()
+    standby: StandbyJudge | None = field(default=None, repr=False, compare=False)
 
     @property
     def restarts(self) -> tuple[str, ...]:
@@ -115,11 +122,18 @@ class StartServices(ServiceStep):
             )
             for name, (settings, content, variables) in self.digests.items()
         }
-        with explain_failure(RETRY_HINT):
-            call_with_addresses(
-                self,
+
+        def answer(question: Question | str) -> object:
+            if isinstance(question, str):
+                return self.standby and self.standby.answer(question)
+            return publish_addresses(context, self.project, self.addresses, question)
+
+        with (
+            explain_failure(RETRY_HINT),
+            self.standby or contextlib.nullcontext(),
+            self.project.open(
                 context,
-                self.addresses,
+                self.host,
                 start_services,
                 services=services,
                 inputs=self.inputs,
@@ -131,7 +145,9 @@ class StartServices(ServiceStep):
                 deployed=self.deployed,
                 no_deps=self.no_deps,
                 seconds=self.seconds,
-            )
+            ) as request,
+        ):
+            request.await_answer(answer)
 
 
 @frozen

@@ -41,7 +41,7 @@ BLIP_SECONDS = 3.0
 FIRST_SECONDS = 15.0
 """How long a change waits for a new site."""
 RECOVERY_SECONDS = 120.0
-"""How long a change waits for a site that has answered before, unless --timeout says otherwise."""
+"""How long a verdict waits for a site that has answered before, unless --timeout says otherwise."""
 MAX_LOGGED = 6
 Projects = Mapping[str, States]
 Awaited = tuple[float, str, Visit]
@@ -130,20 +130,26 @@ class SiteCheck:
         self.order = self.order | {"settings": settings}
         return has_news
 
-    def await_listed(self) -> list[Trouble]:
-        """Visit, and return the troubles of the listed visits that a change has made worse for good."""
+    def visit_all(self) -> None:
         self._take_visits(visit_hosts(self.session, self.session.fleet.names, self.order))
-        self._repeat_while(
-            lambda: ((self.seconds, t.host, t.visit) for t in self._list_worsened() if t.ailment.may_heal)
+
+    def visit_again(self, failed: Sequence[tuple[str, Visit]]) -> None:
+        """Repeat only these visits of some hosts. One that can't be made now keeps its answer."""
+        order = self.order | {"only": [list(site) for site in {visit.site for _, visit in failed}]}
+        made = visit_hosts(self.session, {host for host, _ in failed}, order)
+        self._take_visits(
+            {
+                host: [*made.get(host, ()), *(v for v in own if not _pick_same(v, made.get(host, ())))]
+                for host, own in self.visits.items()
+            }
         )
-        return self._list_worsened()
 
-    def _list_worsened(self) -> list[Trouble]:
-        def is_worse(visit: Visit) -> bool:
-            was_answered = any(earlier.is_answered for earlier in self.find_earlier(visit))
-            return self.has_passed(visit) or (was_answered and not visit.is_answered)
-
-        return [t for t in self.list_errors() if t.visit.is_listed and is_worse(t.visit)]
+    def pause_for(self, host: str, visit: Visit, seconds: float, waited: float) -> None:
+        """Say which visit is awaited for so many seconds, and wait until its next try."""
+        answer = (visit.is_listed and visit.describe_mismatch()) or visit.describe_answer()
+        line = f"waiting up to {seconds:.0f} s for {visit.format_url(host)}, which {answer}"
+        self.session.progress(host, Activity(to_safe_line(line, 300)))
+        self.session.clock.pause(0.5 if waited < 5 else 2)
 
     def _repeat_while(self, list_awaited: Callable[[], Iterable[Awaited]]) -> None:
         """Repeat the visits until none is awaited, or its time is up. A host that fails keeps its last
@@ -152,12 +158,9 @@ class SiteCheck:
         began = clock.monotonic()
         while awaited := max(list_awaited(), key=lambda found: found[0], default=None):
             seconds, host, visit = awaited
-            if (left := began + seconds - clock.monotonic()) <= 0:
+            if (waited := clock.monotonic() - began) >= seconds:
                 return
-            answer = (visit.is_listed and visit.describe_mismatch()) or visit.describe_answer()
-            line = f"waiting up to {seconds:.0f} s for {visit.format_url(host)}, which {answer}"
-            self.session.progress(host, Activity(to_safe_line(line, 300)))
-            clock.pause(min(left, 0.5 if seconds - left < 5 else 2))
+            self.pause_for(host, visit, seconds, waited)
             self._take_visits({**self.visits, **visit_hosts(self.session, self.visits, self.order)})
 
     def _iter_awaited(self, *, has_hope: bool) -> Iterator[Awaited]:
@@ -185,9 +188,10 @@ class SiteCheck:
         fresh = (YOUNG_SECONDS - c.uptime for c in containers if c.is_serving and not c.has_crashed)
         return max(fresh, default=0)
 
-    def find_earlier(self, visit: Visit) -> list[Visit]:
-        """Return the same visit before the change, on any host."""
-        return _pick_same(visit, [earlier for own in (self.before or {}).values() for earlier in own])
+    def find_earlier(self, visit: Visit, host: str = "") -> list[Visit]:
+        """Return the same visit before the change, on one host or on any."""
+        before = (own for at, own in (self.before or {}).items() if host in ("", at))
+        return _pick_same(visit, [earlier for own in before for earlier in own])
 
     def has_passed(self, visit: Visit) -> bool:
         """Return whether a visit has passed before the change."""
@@ -295,6 +299,6 @@ def order_second_visits(projects: Collection[str], before: Visits, first: VisitO
 
 
 def choose_patience(timeout: float | None) -> float:
-    """Return how long a change waits for a site. A site that stays down must not keep the user waiting for as
-    long as a health check may, unless they ask for that with a ``timeout``."""
+    """Return how long the verdict on a change waits for a site. It undoes nothing, so a site that stays down
+    must not keep the user waiting for as long as a health check may, unless they ask for that."""
     return RECOVERY_SECONDS if timeout is None else timeout

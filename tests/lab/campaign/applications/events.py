@@ -130,7 +130,6 @@ APPLICATION = (
         listed=True,
         by_hand=[sql("alter table orders rename article to item")],
     ),
-    Event("release lacks its template", release={"WEB": "incomplete"}, undo=BACK_TO_FIRST_WEB),
     Event(
         "table locked by a forgotten transaction",
         [on(3, f'{PSQL_IN_BACKGROUND} "lock orders; select pg_sleep(900)"')],
@@ -287,6 +286,13 @@ HARMLESS = (
         "redirect to the site's name and HTTPS",
         [configure_nginx("if ($scheme = http) { return 308 https://shop.test:8443$request_uri; }")],
         undo=[RESET_NGINX],
+    ),
+    Event(
+        "release lacks its template",
+        release={"WEB": "incomplete"},
+        is_undone=True,
+        interrupts=True,
+        undo=BACK_TO_FIRST_WEB,
     ),
     Event("release starts slowly", release={"WEB": "slow"}, undo=BACK_TO_FIRST_WEB),
     Event("front page takes two seconds", [in_web(12, "touch /tmp/busy")], undo=[in_web(12, "rm /tmp/busy")]),

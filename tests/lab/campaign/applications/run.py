@@ -84,7 +84,7 @@ def _cause_event(shop: Shop, outcome: Outcome) -> None:
         shop.set_variables(**event.release)
         ran = shop.enter("up --timeout 60")
         _note(f"up exits with {ran.status}: {ran.said[-700:]}")
-        if (ran.status != 0) != (event in HARMFUL):
+        if (ran.status != 0) != (event in HARMFUL or event.is_undone):
             outcome.problems.append(f"up exits with {ran.status}")
 
 

@@ -19,6 +19,7 @@ class Event:
     """Something that happens to the shop.
 
     - ``release``: the variables of an `up` that follows the steps. It must fail if it lets visitors down.
+    - ``is_undone``: that release fails, and the former one returns.
     - ``listed``: it happens while the inventory lists visits. No other visit could tell its harm.
     - ``by_hand``: what no printed command can do, such as deleting a bad order. It precedes the fixes.
     - ``undo``: ends the event if no fix has.
@@ -36,6 +37,7 @@ class Event:
     undo: Sequence[Step] = ()
     endangers_data: bool = False
     interrupts: bool = False
+    is_undone: bool = False
     warning: str = ""
     asks_all: bool = False
 

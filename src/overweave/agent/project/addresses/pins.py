@@ -38,14 +38,19 @@ ADDRESS_ERROR = re.compile(
 def ask_tool(claims: Iterable[Claim] = (), leaving: Iterable[str] = ()) -> Grants:
     """Wait until all hosts' translations agree with their containers, and return the claimed addresses.
     Raises `EOFError` if the tool is gone."""
+    grants: Grants = send_question(Question(claims=[*claims], leaving=[*leaving]))
+    return grants
+
+
+def send_question(question: object) -> Any:
+    """Return the tool's answer in the middle of a request. Raises `EOFError` if the tool is gone."""
     try:
-        send_frame(NEED, Question(claims=[*claims], leaving=[*leaving]))
+        send_frame(NEED, question)
     except BrokenPipeError as e:
         raise EOFError(TOOL_IS_GONE) from e
     if not select.select([sys.stdin], [], [], ANSWER_SECONDS)[0]:
         raise EOFError(TOOL_IS_GONE)
-    grants: Grants = json.loads(b"".join(read_chunks()))
-    return grants
+    return json.loads(b"".join(read_chunks()))
 
 
 class Pinner:

@@ -144,7 +144,7 @@ def watch_containers(
                 send_frame(NOTE, f"warning: {e.args[0]}; the run goes on")
                 failed.add(watch.service)
         now = time.monotonic()
-        if not lasting and may_end():
+        if may_end() and not lasting:
             return failed
         if lasting and now > shown + 5:
             shown, left = now, max(1, *(watch.end - now for watch in lasting))

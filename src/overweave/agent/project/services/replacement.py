@@ -25,6 +25,7 @@ from overweave.agent.runtime.serving import hide_containers
 
 from .draining import Drain
 from .hooks import read_stop_hooks, run_hooks
+from .standby import StandbyVisits
 from .starts import Starter
 
 if TYPE_CHECKING:
@@ -33,7 +34,13 @@ if TYPE_CHECKING:
 ENDED = ("created", "exited", "dead")
 
 
-class RolloutOrder(TypedDict):
+class _VisitedOrder(TypedDict, total=False):
+    """``is_visited``: the tool visits the sites around the switch of the first round."""
+
+    is_visited: bool
+
+
+class RolloutOrder(_VisitedOrder):
     """How the tool wants a service updated. ``parallelism`` is how many containers are replaced at once; 0
     for all. ``expectation`` has the fields of an `Expectation`, and ``may_crash_later`` holds once a
     container was ready.
@@ -89,6 +96,7 @@ class Rollout:
     has_hooks: bool
     expectation: Expectation
     may_crash_later: bool
+    is_visited: bool = False
     is_forced: bool = False
     copied: Copied | None = None
     old: list[str] = field(default_factory=list)
@@ -153,10 +161,13 @@ def replace_containers(
         try:
             _create_successors(project, active, starter)
             failed += _start_successors(project, active, starter, seconds)
+            switching = [rollout for rollout in active if rollout.service not in failed]
+            visited = (r for r in switching if r.is_visited and r.has_pilots and r.leaving)
+            visits = StandbyVisits(project, {key: r.service for r in visited for key in r.new})
         except BaseException:
             _remove_others(project, [rollout.service for rollout in active])
             raise
-        failed += _switch_over(project, [rollout for rollout in active if rollout.service not in failed])
+        failed += _switch_over(project, switching, visits, seconds)
         for rollout in active:
             rollout.has_pilots &= not rollout.new
         time.sleep(max((r.delay for r in active if r.old and r.service not in failed), default=0))
@@ -270,17 +281,21 @@ def _start_successors(
     return failed
 
 
-def _switch_over(project: HostProject, rollouts: Sequence[Rollout]) -> set[str]:
-    """Give the traffic to the new containers, and watch them while the old ones drain and stand by. Then
-    remove the old ones. Return the services that failed and may do so. Raises `Failure`."""
+def _switch_over(
+    project: HostProject, rollouts: Sequence[Rollout], visits: StandbyVisits, seconds: float
+) -> set[str]:
+    """Give the traffic to the new containers, and watch them while the old ones drain and stand by, also for
+    the ``seconds`` that the ``visits`` may take. Then remove the old ones. Return the services that failed
+    and may do so. Raises `Failure`."""
     leaving = _journal_switch(project, rollouts)
     drain = max((rollout.drain for rollout in rollouts if rollout.leaving), default=0)
-    hide_containers(leaving, max([drain, *(r.monitor or 0 for r in rollouts)]) + SPARE_SECONDS)
+    standby = max([drain, seconds if visits.is_pending else 0, *(r.monitor or 0 for r in rollouts)])
+    hide_containers(leaving, standby + SPARE_SECONDS)
     ask_tool()
     drains = [rollout.begin_drain(project) for rollout in rollouts if rollout.leaving]
     watches = [watch for rollout in rollouts for watch in rollout.begin_watches(rollout.monitor or 0)]
     try:
-        failed = watch_containers(watches, lambda: all(own.is_over() for own in drains))
+        failed = watch_containers(watches, lambda: visits.have_passed() and all(d.is_over() for d in drains))
     except WatchFailure:
         _switch_back(project, rollouts, {rollout.service for rollout in rollouts}, drain)
         _end_round(project, rollouts)

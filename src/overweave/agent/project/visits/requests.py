@@ -26,8 +26,8 @@ def visit_sites(project: HostProject, order: VisitOrder) -> list[Visit]:
     entries = project.engine.get("/containers/json?all=1")
     records = read_records()[0]
     visits = Visitor(project.engine).list_visits(records, entries, order)
-    replicas = {name: count_replicas(record) for name, record in records.items()}
-    replicas = {**replicas, **order.get("replicas", {})} if order.get("samples_replicas") else {}
+    sampled = records if order.get("samples_replicas") else {}
+    replicas = order.get("replicas", {name: count_replicas(record) for name, record in sampled.items()})
     visits = make_visits(visits, is_patient=order.get("is_patient", False), replicas=replicas)
     if visits:
         save_notes(TASKS_FILE, visits, {entry["Id"] for entry in entries})

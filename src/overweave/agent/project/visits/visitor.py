@@ -63,7 +63,7 @@ class Visitor:
         ]
         if "only" in order:
             only = {Site(*row) for row in order["only"]}
-            visits = [visit for visit in visits if visit.site in only]
+            visits = [visit for visit in visits if any(map(visit.site.is_same, only))]
         return sorted(visits, key=lambda visit: (not visit.is_listed, not visit.has_answered))[:MAX_VISITS]
 
     def _list_claims(

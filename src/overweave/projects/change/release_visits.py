@@ -1,0 +1,185 @@
+"""Adds the visits to a plan that fail a release while it is still unfinished, so that it is undone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import field, replace
+from functools import partial
+
+from overweave.agent.project.visits.starting import FINISHED, LISTENED, NEW, is_any_starting
+from overweave.core.errors import OverweaveError
+from overweave.core.frozen import frozen
+from overweave.fleet.session import Session
+from overweave.projects.check.visits_around import VisitsAround
+from overweave.projects.planning.model import ProjectPlan
+from overweave.projects.releases.steps import EndRelease
+from overweave.projects.steps.base import ProjectStep
+from overweave.projects.steps.services import RevisitServices, StartServices, choose_wait
+from overweave.projects.survey.facts import survey_fleet
+from overweave.projects.visits.breakage import ReleaseVisits, StandbyJudge
+from overweave.remote.steps import Plan, Stage, Step
+from overweave.remote.steps.context import StepContext
+
+from .visits import count_replicas, list_neighbours, list_servers, prepare_site_check
+
+
+@frozen
+class RequireSites(ProjectStep):
+    """While it waits for a site, its ``watches`` notice a new container that crashes."""
+
+    visits: ReleaseVisits = field(repr=False, compare=False)
+    watches: Sequence[RevisitServices] = field(repr=False)
+
+    def __str__(self) -> str:
+        return f"visit the sites before the release of {self.project.name} counts"
+
+    def run(self, context: StepContext) -> None:
+        def watch_containers() -> None:
+            for step in self.watches:
+                step.run(context)
+
+        if not (found := self.visits.find_breakage(watch_containers)):
+            return
+        check = self.visits.check
+        check.projects = survey_fleet(check.session)[0]
+        (finding,) = check.explain_troubles([found.trouble])
+        details = "".join(f"\n    {line}" for line in finding.log)
+        message = finding.seen + (details and f":{details}")
+        raise OverweaveError(message, host=found.trouble.host, hint=found.hint)
+
+
+def add_release_visits(
+    session: Session, visits: VisitsAround, plan: Plan, projects: Sequence[ProjectPlan]
+) -> Plan:
+    """Return a plan that visits the sites around the first switch of a release, and before its end."""
+    answered = {visit.project for own in visits.before.values() for visit in own if visit.is_answered}
+    guarded = [project for project in projects if answered & list_neighbours(project) and _can_fail(project)]
+    if not guarded:
+        return plan
+    visits.has_sampled = bool(count_replicas(guarded))
+    planner = _VisitPlanner(session, visits, {project.name: project for project in projects}, guarded)
+    return Plan(tuple(planner.plan_stages(plan.stages)))
+
+
+def _can_fail(project: ProjectPlan) -> bool:
+    """Return whether a broken site is a reason to undo a plan. One that scales a service to nothing means to
+    take it away."""
+    services = [project.bundle.services[name] for name in project.started]
+    actions = {service.update.failure_action for service in services}
+    return (
+        any(state.containers for state in project.states.values())
+        and all(service.replicas for service in services)
+        and "pause" not in actions
+        and bool(actions - {"continue"})
+    )
+
+
+@frozen
+class _VisitPlanner:
+    """Adds the visits for the ``guarded`` ones of a change's ``projects``."""
+
+    session: Session
+    visits: VisitsAround
+    projects: Mapping[str, ProjectPlan]
+    guarded: Sequence[ProjectPlan]
+
+    def plan_stages(self, stages: Sequence[Stage]) -> Iterator[Stage]:
+        """Yield the stages with their visits. A release ends only after those of its neighbours that start
+        servers later, since a site may need both."""
+        waiting: list[tuple[ProjectPlan, Stage]] = []
+        for index, stage in enumerate(stages):
+            later = [step for other in stages[index + 1 :] for step in other.steps]
+            ending = {step.project.name for step in stage.steps if isinstance(step, EndRelease)}
+            if project := next((project for project in self.guarded if project.name in ending), None):
+                waiting.append((project, stage))
+            else:
+                rest = (*stage.steps, *later)
+                yield replace(stage, steps=tuple(self._add_standby(step, rest) for step in stage.steps))
+            if ending and waiting and not any(self._list_pending(p, later) for p, _ in waiting):
+                yield self._plan_last_visits([project for project, _ in waiting], stages[:index])
+                yield from (end for _, end in waiting)
+                waiting = []
+
+    def _list_pending(self, project: ProjectPlan, steps: Sequence[Step]) -> set[tuple[str, str]]:
+        """Return each project and server on a project's networks that some steps start."""
+        networks = {*project.bundle.summary.network_names.values()}
+        servers = {
+            name: list_servers(other)
+            for name, other in self.projects.items()
+            if other is project or networks.intersection(other.bundle.summary.network_names.values())
+        }
+        return {
+            (step.project.name, name)
+            for step in steps
+            if isinstance(step, StartServices)
+            for name in servers.get(step.project.name, set()).intersection(step.services)
+        }
+
+    def _add_standby(self, step: Step, rest: Sequence[Step]) -> Step:
+        """Return a step with visits for its first containers, if it has such, and the ``rest`` of the plan
+        starts no other server. A new version of that might cure a site."""
+        if not (isinstance(step, StartServices) and step.rollouts):
+            return step
+        project = self.projects[step.project.name]
+        servers = list_servers(project)
+        pilots = {
+            order["service"]
+            for order in step.rollouts
+            if order["has_pilots"] and order["starts_first"] and order["monitor"] is not None
+            if order["service"] in servers and not order["expectation"][1]
+        }
+        if not (pilots and any(project is other for other in self.guarded)):
+            return step
+        pending = self._list_pending(project, [other for other in rest if other is not step])
+        rolling = (order["service"] for order in step.rollouts if order["replicas"] > 1)
+        pending |= {(project.name, name) for name in servers.intersection(rolling)}
+        if pending and not any(pending == {(project.name, name)} for name in pilots):
+            return step
+        return replace(
+            step,
+            rollouts=[order | {"is_visited": order["service"] in pilots} for order in step.rollouts],
+            standby=StandbyJudge(self._prepare_visits([project]), step.rollouts[0]["drain"]),
+        )
+
+    def _plan_last_visits(self, projects: Sequence[ProjectPlan], earlier: Sequence[Stage]) -> Stage:
+        watches = {
+            s.project.name: s for stage in earlier for s in stage.steps if isinstance(s, RevisitServices)
+        }
+        step = RequireSites(
+            next(host for _, host in projects[0].reasons),
+            "a release that breaks a site is undone",
+            projects[0].bundle.remote,
+            self._prepare_visits(projects),
+            [watches[project.name] for project in projects if project.name in watches],
+        )
+        return Stage("visits", (step,))
+
+    def _prepare_visits(self, projects: Sequence[ProjectPlan]) -> ReleaseVisits:
+        check = prepare_site_check(self.session, self.visits, projects)
+        check.order, check.seconds = (
+            check.order | {"replicas": count_replicas(projects)},
+            choose_wait(self.visits.timeout),
+        )
+        neighbours = {name for project in projects for name in list_neighbours(project)}
+        return ReleaseVisits(
+            check, neighbours, partial(_is_any_starting, self.session, [*self.projects.values()])
+        )
+
+
+def _is_any_starting(session: Session, projects: Sequence[ProjectPlan]) -> bool:
+    """Return whether some server of a change may still be starting, or its host does not say."""
+    habits = {p.name: {name: _find_habit(p, name) for name in list_servers(p)} for p in projects}
+
+    def ask_host(host: str) -> bool:
+        own = (p for p in projects if any(host in p.hosts[name] for name in habits[p.name]))
+        return any(p.bundle.remote.call(session, host, is_any_starting, habits[p.name]) for p in own)
+
+    outcome = session.each(session.fleet.names, ask_host)
+    return bool(outcome.errors) or any(outcome.values.values())
+
+
+def _find_habit(project: ProjectPlan, name: str) -> str:
+    states = project.states.values()
+    if any(name in state.listening for state in states):
+        return LISTENED
+    return FINISHED if any(c.has_finished for state in states for c in state.list_containers(name)) else NEW

@@ -1,0 +1,68 @@
+"""When a site's failure ends a release."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from overweave.agent.model.visits import BEFORE_SWITCH, Answer, Visit
+from overweave.projects.visits.breakage import ReleaseVisits, StandbyJudge
+from overweave.projects.visits.rounds import SiteCheck
+
+SITE = Visit("shop", "proxy", "shop-proxy-1", "id", "0.0.0.0", 80, 80, "http", has_answered=True)
+
+
+class Clock:
+    now = 0.0
+
+    def monotonic(self):
+        return self.now
+
+    def pause(self, seconds):
+        self.now += seconds
+
+
+def make_visits(status_at, before=200, started_at=0, projects=("shop",)):
+    """Return the visits of a release, to a site whose status depends on the time, and their clock."""
+    clock = Clock()
+
+    class ScriptedCheck(SiteCheck):
+        def visit_all(self):
+            self.visits = {"a": [SITE._replace(answer=Answer(status_at(clock.now)))]}
+
+        def visit_again(self, failed):
+            self.visit_all()
+
+    fleet = SimpleNamespace(check=SimpleNamespace(accept=()))
+    session = SimpleNamespace(clock=clock, fleet=fleet, progress=lambda host, line: None)
+    check = ScriptedCheck(session, {}, before={"a": [SITE._replace(answer=Answer(before))]}, seconds=600)
+    return ReleaseVisits(check, projects, lambda: clock.now < started_at), clock
+
+
+@pytest.mark.parametrize(
+    ("status_at", "started_at", "is_broken", "seconds"),
+    [
+        (lambda now: 200, 0, False, 0),
+        (lambda now: 500, 0, True, 10),
+        (lambda now: 502 if now < 180 else 500, 0, True, 190),
+        (lambda now: 500 if now < 6 else 200, 0, False, 6),
+        (lambda now: 502 if now < 180 else 200, 0, False, 180),
+        (lambda now: 503 if now < 180 else 200, 0, False, 180),
+        (lambda now: 500 if now < 180 else 200, 178, False, 180),
+        (lambda now: 0, 0, True, 600),
+    ],
+)
+def test_only_a_steady_500_of_a_started_release_ends_it_early(status_at, started_at, is_broken, seconds):
+    visits, clock = make_visits(status_at, started_at=started_at)
+    assert bool(visits.find_breakage(lambda: None)) == is_broken
+    assert seconds <= clock.now <= seconds + 3
+
+
+@pytest.mark.parametrize("options", [{"before": 502}, {"projects": ("blog",)}])
+def test_site_that_going_back_would_not_cure_fails_no_release(options):
+    assert not make_visits(lambda now: 500, **options)[0].find_breakage(lambda: None)
+
+
+@pytest.mark.parametrize(("status", "is_visited"), [(200, True), (500, False)])
+def test_failure_of_the_old_containers_is_not_held_against_the_first_new_one(status, is_visited):
+    judge = StandbyJudge(make_visits(lambda now: status)[0], drain=5)
+    assert judge.answer(BEFORE_SWITCH).is_pending == is_visited
