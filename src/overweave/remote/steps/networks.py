@@ -141,7 +141,9 @@ class RemoveNetwork(HostStep):
         that. Raises `EngineError` if the network is in use."""
         engine = context.engine(self.host)
         if self.former:
-            subnets = (pool["Subnet"] for pool in self.former["IPAM"]["Config"])
+            # The pools of a routed network are only this host's slice.
+            whole = self.former.get("Labels", {}).get(ROUTED_LABEL)
+            subnets = filter(None, (whole, *(pool["Subnet"] for pool in self.former["IPAM"]["Config"])))
             note = format_former_subnets(self.name, subnets)
             context.do(self.host, change_script(_APPEND_SCRIPT, FORMER_SUBNETS_FILE, note))
 
