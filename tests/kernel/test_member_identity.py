@@ -174,7 +174,7 @@ def test_member_without_data_is_gone_before_it_starts_elsewhere(project_hosts, t
 @on_both
 def test_address_of_a_removed_member_leads_to_no_other(project_hosts, tmp_path, kind):
     cluster = Cluster(project_hosts, tmp_path, kind, SPREAD, ["db"])
-    cluster.run("up --place=db=a,b --place=proxy=a")
+    cluster.run("up --place=db=a,b --place=proxy=a --members=db")
     old = cluster.list_addresses("db")["a"]
     plan = cluster.run("up --place=db=b --use-data=db")
     assert (cluster.call("proxy", old), cluster.list_names("db")) == (old, {"b": "db-2"})
@@ -184,7 +184,7 @@ def test_address_of_a_removed_member_leads_to_no_other(project_hosts, tmp_path, 
 @on_both
 def test_name_of_a_member_outlasts_an_update_a_move_and_a_rollback(project_hosts, tmp_path, kind):
     cluster = Cluster(project_hosts, tmp_path, kind, SPREAD, ["db"])
-    cluster.run("up --place=db=a,b --place=proxy=a")
+    cluster.run("up --place=db=a,b --place=proxy=a --members=db")
     assert cluster.list_names("db") == {"a": "db-1", "b": "db-2"}
     old = cluster.list_addresses("db")["a"]
     cluster.write_release()

@@ -129,7 +129,7 @@ def test_stopped_member_starts_before_any_other_stops(project_hosts, tmp_path, i
 
 @pytest.mark.parametrize(
     ("names", "places", "is_chained"),
-    [(NAMES, APART, False), (NAMES, APART, True), (("m1",), "--place=m1=a,b,c", False)],
+    [(NAMES, APART, False), (NAMES, APART, True), (("m1",), "--place=m1=a,b,c --members=m1", False)],
 )
 def test_members_of_which_none_serves_are_replaced_together(
     project_hosts, tmp_path, names, places, is_chained

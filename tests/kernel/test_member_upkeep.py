@@ -32,7 +32,10 @@ def deploy(shop, others=None, **places):
     document = {"services": services | (others or {}), "volumes": {name: {} for name in services}}
     shop.folder.mkdir(exist_ok=True)
     (shop.folder / "compose.yaml").write_text(json.dumps(document))
-    shop.type("up " + " ".join(f"--place={name}={','.join(hosts)}" for name, hosts in places.items()))
+    clusters = "".join(f"--members={name} " for name in services if places[name][1:])
+    shop.type(
+        f"up {clusters}" + " ".join(f"--place={name}={','.join(hosts)}" for name, hosts in places.items())
+    )
     for host in shop.hosts:
         for container in (c for c in host.engine.containers if c.service in services):
             host.engine.locate(f"{container.mounts[0]['Source']}/row").write_text(host.name)
@@ -54,7 +57,8 @@ def test_member_without_a_free_host_stays_and_the_rest_moves_and_returns(shop, p
     deploy(shop, {"web": {"image": "app"}}, web="c", **places)
     before, member = list_running(shop), shop.find(shop.c, "db3")
     notes = shop.type(f"drain c {options}").planned.change.notes
-    assert notes == ["shop/db3 stays on c, because it would be beside another member of its set"]
+    assert notes[0] == "shop/db3 stays on c, because it would be beside another member of its set"
+    assert len(notes) == (1 if len(places) == 1 else 2)
     assert list_running(shop) == before - {"web@c"} | {"web@a"}
     shop.type("drain c --undo")
     assert (list_running(shop), shop.find(shop.c, "db3"), member.starts) == (before, member, 1)

@@ -322,7 +322,7 @@ def read_placement(host):
 
 
 def test_skipped_replica_keeps_its_place_and_its_data_until_it_catches_up(shop):
-    shop.start().up("--place=db=b,c --start-empty=db")
+    shop.start().up("--place=db=b,c --members=db --start-empty=db")
     write_project(shop.folder, mount="data:/data", environment={"NEW": "1"})
     shop.up(hosts=[shop.a, shop.b], away=["c"])
     placement = read_placement(shop.a)

@@ -151,7 +151,7 @@ def test_run_from_the_files_leaves_the_release_as_it_is(shop):
     mounts = ["state:/state", "./conf:/conf:ro", "./app:/app", "/app/sql/cache"]
     files = {"conf/a": "1", "conf/gone": "1", "app/main": "1", "app/sql/1": "1", "app/same": "1"}
     write_files(shop, files, db=DB, web=WEB | {"volumes": mounts})
-    shop.type("up --place=web=b,c")
+    shop.type("up --place=web=b,c --no-members=web")
     shop.b.engine.locate("/srv/overweave/shop/app/upload").write_text("user's")
     running, history = list_running(shop), find_history(survey(shop))
     deployed = shop.b.read_files("/srv/overweave/shop")

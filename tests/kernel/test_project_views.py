@@ -122,8 +122,8 @@ def test_text_file_is_data_once_its_service_has_written_to_it(shop):
     write_project(shop.folder, mount="./db.json:/db.json", image="web")
     (shop.folder / "db.json").write_text("[]")
     shop.up("--place=db=c")
-    assert shop.plan("--place=db=b,c").plan
+    assert shop.plan("--place=db=b,c --members=db").plan
     shop.c.engine.locate(shop.find(shop.c).mounts[0]["Source"]).write_text("[1]")
-    assert "b would serve a separate copy" in shop.refuse("--place=db=b,c")
+    assert "b would serve a separate copy" in shop.refuse("--place=db=b,c --members=db")
     shop.up("--place=db=b --move-data")
     assert shop.b.engine.locate(shop.find(shop.b).mounts[0]["Source"]).read_text() == "[1]"

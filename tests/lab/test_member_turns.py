@@ -61,7 +61,7 @@ def test_cluster_keeps_its_quorum_in_an_update_a_bad_release_and_a_rollback(tmp_
         cluster = Quorum(bed, "quorum")
         cluster.write({"compose.yaml": CLUSTER, "count": COUNT})
         typo = cluster.release(
-            "typo", f"--backend={backend}", "--timeout=2", *cluster.place(first=1, rest=23)
+            "typo", f"--backend={backend}", "--timeout=2", "--members=rest", *cluster.place(first=1, rest=23)
         )
         assert (typo.status != 0, "is starting after 2 s" in typo.said) == (True, True), typo
         assert "down for a moment: " in cluster.release("good-1").ok().out

@@ -73,7 +73,7 @@ def test_next_member_stops_only_when_the_last_one_serves_again(tmp_path, backend
     with create_project_bed(CURRENT, tmp_path) as bed:
         cluster, (first, second, third) = Project(bed, "quorum"), bed.hosts
         cluster.write({"compose.yaml": CLUSTER, "scripts/member": MEMBER, "scripts/count": COUNT_FELLOWS})
-        cluster.up(f"--backend={backend}", *cluster.place(member=123)).ok()
+        cluster.up(f"--backend={backend}", "--members=member", *cluster.place(member=123)).ok()
         notes = Project(bed, "notes")
         notes.write({"compose.yaml": NOTES})
         notes.up(*notes.place(db=1)).ok()

@@ -76,7 +76,8 @@ class Operator(Witness):
     def _list_ways(self, hint, takes_first):
         """Return the remedies among which the operator chooses."""
         if not takes_first:
-            return list_remedies(hint)
+            # The promises know only one copy of what tied services share.
+            return [way for way in list_remedies(hint) if not way[0].endswith("-members")]
         way = find_first_remedy(hint)
         can_wait = self.away and not self.clients.lost_host
         is_moot = (way == MOUNT and not list_missing_disks(*self.hosts)) or (way == WAIT and not can_wait)
@@ -158,7 +159,7 @@ class Operator(Witness):
             with self.clients.watch(
                 self.present, *["blog" if "blog" in words else "shop"] * (self.task == "up")
             ):
-                tool.run_command(session, ComposeSource(self.folder), words, begin_plan)
+                self._run_as_cluster(session, words, begin_plan)
         except OverweaveError as e:
             self.log.append(f"    at {self.cut_step}: {e}" if self.cut_step else f"    {e}")
             self.error, failures = e, getattr(e, "failures", [e])
@@ -177,6 +178,17 @@ class Operator(Witness):
             for host in self.hosts:
                 host.on_send, host.engine.fails_to_start = lambda data: data, False
         return DONE
+
+    def _run_as_cluster(self, session, words, begin_plan):
+        """Run a command, and call each service a cluster of which it asks that. Tied ones stay refused."""
+        try:
+            tool.run_command(session, ComposeSource(self.folder), words, begin_plan)
+        except OverweaveError as e:
+            untied = (f for f in getattr(e, "failures", [e]) if "are tied" not in f.message)
+            if not (answers := [word for f in untied for word in re.findall(r"`--members (\S+)`", f.hint)]):
+                raise
+            answered = [*words, *(f"--members={service}" for service in answers)]
+            tool.run_command(session, ComposeSource(self.folder), answered, begin_plan)
 
     def _arm_cut(self, name, what, messages):
         """When the chosen step begins, let its host's connection end after some more messages."""

@@ -98,7 +98,7 @@ def test_run_without_the_inventory_keeps_what_that_has_listed(tmp_path):
 
 def test_unknown_service_in_members_is_refused(tmp_path):
     with pytest.raises(UsageError, match="names e4, which is no service"):
-        choose_listed(read_services(tmp_path, ETCD), {}, ListedMembers((("e1", "e4"),)))
+        choose_listed(read_services(tmp_path, ETCD), record_placement(), ListedMembers((("e1", "e4"),)))
 
 
 def read_members(text):

@@ -28,7 +28,7 @@ SHARING = {
 
 @pytest.fixture
 def plan(tmp_path):
-    def plan_services(services, *, placed=None, divided=(), hosts="abc", drained="", **intent):
+    def plan_services(services, *, placed=None, sets=(), divided=(), hosts="abc", drained="", **intent):
         lines = "".join(f"  {name}: {body}\n" for name, body in services.items())
         volumes = "{d1: , d2: , d3: , nfs: {driver_opts: {type: nfs, device: ':/x'}}}"
         bundle = read_files(tmp_path, {"compose.yaml": f"name: shop\nservices:\n{lines}volumes: {volumes}\n"})
@@ -36,6 +36,7 @@ def plan(tmp_path):
         if placed:
             recorded = {name: [*own] for name, own in placed.items()}
             placement |= {"serial": 1, "written": 1, "services": recorded, "divided": [*divided]}
+            placement["members"] = [*sets]
         states = {
             host: HostState(
                 make_host(folder="/srv/overweave/shop", placement=placement).record,
@@ -191,7 +192,7 @@ def test_tied_services_with_data_are_not_doubled_unasked(plan, services, placed)
     ) as raised:
         plan(services, placed=placed, wishes={"worker": ["b", "c"]})
     assert all(
-        way in raised.value.hint for way in ("--place main=b --place worker=b", "NFS", "separate_data")
+        way in raised.value.hint for way in ("--place main=b --place worker=b", "NFS", "--no-members main")
     )
 
 
@@ -210,7 +211,7 @@ def test_shared_nfs_volume_doubles_nothing(plan):
 
 
 def test_group_that_is_doubled_already_keeps_running_with_a_warning(plan):
-    project = plan(SHARING, placed=dict.fromkeys(SHARING, "bc"))
+    project = plan(SHARING, placed=dict.fromkeys(SHARING, "bc"), sets=[["main"], ["worker"]])
     assert list_hosts(project) == {"main": "bc", "worker": "bc"}
     (note,) = project.notes
     assert "b, c each run them with a separate copy of the volume shop_d1" in note

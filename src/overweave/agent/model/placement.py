@@ -113,7 +113,7 @@ class Placement(TypedDict):
     - ``separate_data``: those that the inventory lists so.
     - ``divided``: those whose number of replicas is the total for all their hosts.
     - ``members``: the services of each set. The inventory has named the ``listed_members`` among those sets,
-      and the ``non_members``.
+      and the ``non_members``, except for the ``told_members``, which an option has.
     - ``member_numbers``: by host, for each service with members on several. Those on the hosts in
       ``named_members`` have the names that go with their numbers.
     - ``detour_clients``, ``detour_exceptions``: what the inventory lists under `detours`.
@@ -142,6 +142,7 @@ class Placement(TypedDict):
     members: list[list[str]]
     listed_members: list[list[str]]
     non_members: list[str]
+    told_members: list[str]
     member_numbers: dict[str, dict[str, int]]
     named_members: dict[str, list[str]]
     detour_clients: list[str]

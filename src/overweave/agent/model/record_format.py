@@ -34,6 +34,7 @@ def make_empty_record() -> ProjectRecord:
         members=[],
         listed_members=[],
         non_members=[],
+        told_members=[],
         member_numbers={},
         named_members={},
         detour_clients=[],

@@ -91,6 +91,6 @@ def _has_own_data(placement: Placement, service: str) -> bool:
     """Return whether each host's copy of a service's data is meant to be its own. What two services write
     is how they exchange files, unless the inventory says otherwise."""
     listed = (name for services in placement["listed_members"] for name in services)
-    meant = {*placement["separate_data"], *listed}
+    meant = {*placement["separate_data"], *placement["non_members"], *listed}
     writers = ({name for name, _ in place["mounts"]} for place in placement["data"].values())
     return not any(service in names and len(names) > 1 and meant.isdisjoint(names) for names in writers)

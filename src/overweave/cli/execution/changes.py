@@ -13,7 +13,7 @@ from rich.text import Text
 from overweave.cli.report import findings_text
 from overweave.cli.report.serialise import build_json_report
 from overweave.cli.report.stranded import describe_stranded
-from overweave.core.errors import UsageError
+from overweave.core.errors import FleetError, Refused, UsageError
 from overweave.inventory.compose.read import read_project_name
 from overweave.operations.questions import Question
 from overweave.operations.run import run_operation
@@ -25,6 +25,7 @@ from overweave.projects.survey.facts import States, survey_drains, survey_projec
 from overweave.remote.steps import Plan
 from overweave.remote.steps.packages import list_docker_install_hosts
 
+from .copies import explain_copies
 from .operations import ask_question
 from .options import CHANGING, exit_unless
 from .projects import UPDATE_HELP, Selection, choose_sources
@@ -47,7 +48,12 @@ INSTRUCTION_HELP = UPDATE_HELP | {
     "move-data": "copy this service's data if it changes its host or its volume. It stops only for the last "
     "changes, and the source stays. Without a name: all such services",
     "use-data": "let this service go on with the data that lies on its host, such as a restored backup",
-    "start-empty": "let this service start without the data that it had; a copy on its host is set aside",
+    "start-empty": "let this service start without the data that it had; a copy on its host is set aside. "
+    "If the service only gets further hosts, these alone start empty",
+    "members": "this service is a cluster, which replicates its data by itself; several with commas are one "
+    "cluster. The hosts remember that",
+    "no-members": "this service is no cluster, and each of its hosts is meant to have a separate copy of its "
+    "data. The hosts remember that",
     "leave-data": "let services go on without the data that is not moved: with --place, only the services "
     "that it names and those tied to them",
     "replace-files": "give the hosts your version of this mounted file or folder, also where they have "
@@ -73,8 +79,13 @@ def perform_change(run: TaskRun, change: Change) -> Outcome[PlannedChange, Chang
     from overweave.operations.change import read_change
 
     who = describe_current_run(run.options.task).who
-    with read_change(run.session, change, who, describe_stranded) as operation:
-        outcome = run_operation(run.session, operation, _ChangeDialogue(run))
+    while True:
+        try:
+            with read_change(run.session, change, who, describe_stranded) as operation:
+                outcome = run_operation(run.session, operation, _ChangeDialogue(run))
+            break
+        except (Refused, FleetError) as e:
+            change = explain_copies(change, e, may_ask=not (run.options.yes or run.options.dry_run))
     if outcome and run.skipped:
         run.comebacks.update(_list_comebacks(run, outcome.applied.result.planned))
     return outcome

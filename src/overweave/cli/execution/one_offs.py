@@ -27,7 +27,14 @@ from .runner import TaskRun
 from .running_projects import list_sources_with
 
 ADVISED_OPTIONS = re.compile(r"`(--[^`]*)`")
-UP_OPTIONS = {"--move-data", "--leave-data", "--remove-orphans", "--replace-network"}
+UP_OPTIONS = {
+    "--move-data",
+    "--leave-data",
+    "--remove-orphans",
+    "--replace-network",
+    "--members",
+    "--no-members",
+}
 DATA_OPTIONS = {"--place", "--use-data", "--start-empty"}
 """`run` takes these only for a service that is not deployed."""
 

@@ -241,14 +241,19 @@ def confirm(question: str, *, yes: bool, otherwise: str = "nothing was changed",
 
 def prompt_yes_no(question: str) -> bool:
     """Ask the question at the terminal, and return whether the answer was yes."""
+    return prompt_line(f"{question} [y/N]") in ("y", "yes")
+
+
+def prompt_line(question: str) -> str:
+    """Ask the question at the terminal, and return the answer in lower case."""
     # Standard output may be JSON for a program.
-    sys.stderr.write(messages.format_for_stderr(f"{question} [y/N]") + " ")
+    sys.stderr.write(messages.format_for_stderr(question) + " ")
     sys.stderr.flush()
     try:
-        return input().strip().lower() in ("y", "yes")
+        return input().strip().lower()
     except EOFError:
         sys.stderr.write("\n")
-        return False
+        return ""
 
 
 def refuse_if_alive(c: FleetContext, wanted: Fleet, host: Host, progress: Progress, *, hint: str) -> None:

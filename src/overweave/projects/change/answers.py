@@ -6,8 +6,9 @@ import os
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 
+from overweave.core.compose import ListedMembers
 from overweave.core.errors import UsageError
-from overweave.core.grouping import group_by_key
+from overweave.core.grouping import group_by_key, join_groups
 from overweave.core.model import Fleet
 from overweave.core.names import ALL_SERVICES
 from overweave.core.wording import join_first_items, split_comma_list
@@ -109,8 +110,28 @@ def read_choices(
             deleted_paths=deleted.get(project.name, ()),
             prefix=f"{project.name}/" if needs_prefix else "",
             has_files=isinstance(project, Checkout),
+            members=read_typed_members(change, project.name),
         )
     return choices
+
+
+def read_typed_members(change: Change, project: str) -> ListedMembers:
+    """Return what --members and --no-members say of a project. Raises `UsageError`."""
+    said, known = change.instructions, {**change.bystanders, **{p.name: p.services for p in change.projects}}
+
+    def find_own(option: str, words: Iterable[str]) -> set[str]:
+        found = (find_service(option, word, known) for word in split_comma_list(*words))
+        return {name for owner, name in found if owner == project}
+
+    sets = join_groups(filter(None, (find_own("--members", [words]) for words in said.members)))
+    members, exceptions = {name for own in sets for name in own}, find_own("--no-members", said.no_members)
+    if both := sorted(members & exceptions):
+        raise UsageError(f"--members and --no-members both name {both[0]}", hint="leave one out")
+    return ListedMembers(
+        tuple(sorted(tuple(sorted(own)) for own in sets)),
+        tuple(sorted(exceptions)),
+        tuple(sorted(members | exceptions)),
+    )
 
 
 def _list_moved(change: Change) -> list[str]:

@@ -29,6 +29,8 @@ class Instructions(NamedTuple):
     use_data: Sequence[str] = ()
     start_empty: Sequence[str] = ()
     leave_data: bool = False
+    members: Sequence[str] = ()
+    no_members: Sequence[str] = ()
     replace_files: Sequence[str] = ()
     delete_files: Sequence[str] = ()
     remove_orphans: bool = False

@@ -38,6 +38,7 @@ from overweave.projects.hosts.compose_program import (
 )
 from overweave.projects.hosts.drain import plan_mark
 from overweave.projects.hosts.host_calls import list_call_refusals, select_binding_calls, tie_callers
+from overweave.projects.hosts.members import advise_on_found_sets
 from overweave.projects.hosts.placement import Wishes
 from overweave.projects.hosts.staying import advise_on_staying, find_staying
 from overweave.projects.images.kept import ImagesMissing
@@ -66,7 +67,7 @@ from overweave.projects.survey.remote import drop_started_program, start_program
 from overweave.remote.clients.image_archive import verify_archive
 from overweave.remote.steps import Plan, Stage, Step, make_plan
 
-from .answers import read_choices, read_typed_places
+from .answers import read_choices, read_typed_members, read_typed_places
 from .data_questions import find_outlook, survey_mover, survey_rooms
 from .deployers import has_deployed_work
 from .former_builds import plan_translations, restore_former_builds, translate_records
@@ -147,7 +148,12 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> tuple
             moving = {n: hosts for n, hosts in places.items() if name_service(name, n) not in reasons}
             wishes[name] = {**moving, **typed[name]}
         notes = [f"{name} stays on {change.cause.host}, because {why}" for name, why in reasons.items()]
-        change = replace(change, stays=reasons, notes=[*change.notes, *notes, *advise_on_staying(reasons)])
+        notes += advise_on_staying(reasons)
+        for project in (project for project in change.projects if isinstance(project, Kept)):
+            notes += advise_on_found_sets(
+                project.name, project.states, reasons.keys() & change.staying.members.keys()
+            )
+        change = replace(change, stays=reasons, notes=[*change.notes, *notes])
     present = [project for project, _ in read]
     skipped = {project.name: project.services for project in change.projects if project not in present}
     choices = read_choices(
@@ -197,7 +203,10 @@ def _find_staying(
     """Return why services stay on a drained host. A member or a port goes where the user has ``typed``."""
     kept = [(project, bundle) for project, bundle in read if isinstance(project, Kept)]
     moved = {name_service(project, name) for project, places in typed.items() for name in places}
-    members = {name: why for name, why in change.staying.members.items() if name not in moved}
+    free = {
+        name_service(p.name, name) for p, _ in kept for name in read_typed_members(change, p.name).exceptions
+    }
+    members = {name: why for name, why in change.staying.members.items() if name not in moved | free}
     if not (change.staying.named or change.staying.keeps_ports or members):
         return {}
     host = change.cause.host

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import field
 
+from overweave.core.compose import ListedMembers
 from overweave.core.frozen import frozen
 
 from .rules import Answer
@@ -15,7 +16,7 @@ class Choices:
     """``services`` has those for which each answer is given. The paths are relative to the project.
 
     ``prefix`` comes before a service in an option, if the run has several projects. Only a run that
-    ``has_files`` reads the user's Compose files.
+    ``has_files`` reads the user's Compose files. ``members`` has --members and --no-members.
     """
 
     services: Mapping[Answer, Collection[str]] = field(default_factory=dict)
@@ -23,6 +24,7 @@ class Choices:
     deleted_paths: Sequence[str] = ()
     prefix: str = ""
     has_files: bool = True
+    members: ListedMembers = field(default_factory=ListedMembers)
 
     def list_answers(self, services: Iterable[str]) -> set[Answer]:
         """Return the answers for data that these services share."""

@@ -89,7 +89,7 @@ def _list_effects(answer: Answer, case: Case, actions: dict[str, Action]) -> Ite
         if answer is Answer.MOVE:
             yield Way(Rank.GO_ON, "stops it and copies the data")
         elif answer is Answer.EMPTY:
-            yield Way(Rank.NO_DATA, WITHOUT_DATA)
+            yield Way(Rank.NO_DATA, _describe_empty_start(case, copies))
         else:
             oldest = min(copies, key=lambda copy: copy.data.current_until)
             text = f"goes on with the copy on {join_hosts(copies)}"
@@ -97,6 +97,15 @@ def _list_effects(answer: Answer, case: Case, actions: dict[str, Action]) -> Ite
                 yield Way(Rank.GO_ON, text)
             else:
                 yield Way(Rank.OLD_DATA, f"{text}, {describe_gap(oldest)}", oldest.data.current_until)
+
+
+def _describe_empty_start(case: Case, copies: Sequence[Copy]) -> str:
+    if case.situation is not Situation.SECOND_HOST:
+        return WITHOUT_DATA
+    return (
+        f"starts it empty only on {join_hosts(copies)}, as suits a new member of a cluster, and keeps the "
+        f"data on {join_hosts(case.holders)}"
+    )
 
 
 def _list_effects_in_place(answer: Answer, case: Case) -> Iterator[Way]:

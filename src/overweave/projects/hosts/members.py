@@ -6,7 +6,8 @@ import json
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from overweave.agent.model.data_keys import ANONYMOUS
-from overweave.agent.model.members import find_set
+from overweave.agent.model.host_health import name_service
+from overweave.agent.model.members import NAME_VARIABLE, find_set
 from overweave.core.compose import ListedMembers
 from overweave.core.errors import UsageError
 from overweave.core.grouping import group_by_key, join_groups
@@ -19,18 +20,53 @@ Sets = Sequence[Sequence[str]]
 """The services of each set, sorted."""
 
 
-def choose_listed(bundle: Bundle, states: States, given: ListedMembers | None) -> ListedMembers:
-    """Return what the inventory says of members, or else what it said last. Raises `UsageError`."""
+def list_named(listed: ListedMembers) -> set[str]:
+    return {*listed.exceptions, *(name for services in listed.sets for name in services)}
+
+
+def uses_member_name(bundle: Bundle, name: str) -> bool:
+    """Return whether a service's definition asks for its member's name, and so says that it is a cluster."""
+    return any(NAME_VARIABLE in str(found.written) for found in bundle.services[name].body["definitions"])
+
+
+def choose_listed(
+    bundle: Bundle, states: States, given: ListedMembers | None, typed: ListedMembers | None = None
+) -> ListedMembers:
+    """Return what the user says of members: the ``typed`` options, what the inventory has ``given`` now or
+    last, and the options of earlier runs. Raises `UsageError`."""
+    last, typed = find_placement(states), typed or ListedMembers()
+    listed = ListedMembers(
+        tuple(map(tuple, last["listed_members"])), tuple(last["non_members"]), tuple(last["told_members"])
+    )
     if given is None:
-        last = find_placement(states)
-        return ListedMembers(tuple(map(tuple, last["listed_members"])), tuple(last["non_members"]))
-    named = {*given.exceptions, *(name for services in given.sets for name in services)}
-    if unknown := sorted(named - {*bundle.services, *bundle.inactive}):
+        return _override(listed, typed)
+    if unknown := sorted(list_named(given) - {*bundle.services, *bundle.inactive}):
         raise UsageError(
             f"`members:` names {unknown[0]}, which is no service of {bundle.name}",
             hint="correct the inventory",
         )
-    return given
+    for name in sorted(list_named(given) & list_named(typed)):
+        if (name in given.exceptions) != (name in typed.exceptions):
+            raise UsageError(
+                f"the inventory's `members:` says the opposite of {name}",
+                hint="correct the inventory, and leave the option out",
+            )
+    told = _leave_out(listed, list_named(listed) - {*listed.told})
+    return _override(_override(told, typed), given)
+
+
+def _leave_out(listed: ListedMembers, names: Collection[str]) -> ListedMembers:
+    def select(services: Sequence[str]) -> tuple[str, ...]:
+        return tuple(name for name in services if name not in names)
+
+    sets = tuple(filter(None, map(select, listed.sets)))
+    return ListedMembers(sets, select(listed.exceptions), select(listed.told))
+
+
+def _override(earlier: ListedMembers, later: ListedMembers) -> ListedMembers:
+    """Return both, with the ``later`` word on each service."""
+    rest = _leave_out(earlier, list_named(later))
+    return ListedMembers(rest.sets + later.sets, rest.exceptions + later.exceptions, rest.told + later.told)
 
 
 def find_sets(
@@ -39,11 +75,14 @@ def find_sets(
     hosts: Mapping[str, Sequence[str]],
     listed: ListedMembers,
     kept: KeptByService,
+    separate: Collection[str] = (),
 ) -> Sets:
     """Return the ``listed`` sets, and those that show in the other services: several with one image and each
-    its own data, or one with data on several ``hosts``. Without ``hosts``, the latter are left out."""
+    its own data, or one with data on several ``hosts``. Without ``hosts``, the latter are left out, and so
+    are those with ``separate`` data that are no members yet. A set of an option only adds to the others."""
     present = {*bundle.services, *bundle.unselected}
-    named = {*listed.exceptions, *(name for services in listed.sets for name in services)}
+    named = {*listed.exceptions, *list_named(listed).difference(listed.told)}
+    former = find_placement(states)["members"]
     jobs = bundle.find_awaited(JOB_CONDITION)
     local = {
         name: [found for found in list_own(kept, name) if found.is_wanted and not found.is_shared]
@@ -61,7 +100,11 @@ def find_sets(
         for name in local
         if local[name]
         and len(hosts.get(name, ())) > 1
-        and (name in data or not _runs_as_replicas(states, name))
+        and (
+            uses_member_name(bundle, name)
+            or find_set(former, name)
+            or (name not in separate and (name in data or not _runs_as_replicas(states, name)))
+        )
     ]
     sets = join_groups([*(services for services in found if len(services) > 1), *spread])
     unselected = _recall_unselected(bundle, states, named)
@@ -70,11 +113,9 @@ def find_sets(
 
 
 def _runs_as_replicas(states: States, service: str) -> bool:
-    """Return whether a service is on several hosts already, and no member. Its anonymous volumes then change
-    nothing about that."""
-    last = find_placement(states)
+    """Return whether a service is on several hosts already. Its anonymous volumes then make it no member."""
     having = [host for host, state in states.items() if state.list_containers(service)]
-    return bool(last["services"].get(service, having)[1:]) and not find_set(last["members"], service)
+    return bool(find_placement(states)["services"].get(service, having)[1:])
 
 
 def _identify_image(bundle: Bundle, name: str) -> str:
@@ -116,5 +157,19 @@ def _recall_unselected(bundle: Bundle, states: States, named: Collection[str]) -
 def _list_found_sets(states: States) -> list[list[str]]:
     """Return the recorded sets that the inventory has not named."""
     last = find_placement(states)
-    named = {name for services in last["listed_members"] for name in services}
+    named = {name for services in last["listed_members"] for name in services} - {*last["told_members"]}
     return [services for services in last["members"] if named.isdisjoint(services)]
+
+
+def advise_on_found_sets(project: str, states: States, staying: Collection[str]) -> Iterator[str]:
+    """Yield the way on for the members that are ``staying`` on a drained host, if only their image has made
+    them a set."""
+    told = find_placement(states)["told_members"]
+    for services in (found for found in _list_found_sets(states) if found[1:] and not {*found} <= {*told}):
+        words = [name_service(project, name) for name in services]
+        if {*staying}.intersection(words):
+            yield (
+                f"{', '.join(services)} count as one cluster because they have one image. If they are none, "
+                f"say so with `--no-members {','.join(words)}` in `up` or `drain`, or with "
+                f"`members: [except: [{', '.join(services)}]]` in the inventory before an `up`"
+            )

@@ -7,12 +7,13 @@ from dataclasses import field
 from functools import partial
 
 from overweave.core.compose import ListedMembers
-from overweave.core.errors import raise_refusals
+from overweave.core.errors import collect_refusals, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import Images
 from overweave.projects.data.cases import Namesake
 from overweave.projects.data.plan import DataPlan, plan_data
 from overweave.projects.data.restore import clear_target, describe_rivals
+from overweave.projects.data.rules import Answer
 from overweave.projects.data.stages import list_stopping
 from overweave.projects.data.views import Outlook
 from overweave.projects.hosts.compose_program import FIRST_WITH_STABLE_HASH, HostCompose
@@ -99,7 +100,7 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
     versions = intent.target.versions if intent.target else {}
     former = {name: version["hosts"] for name, version in versions.items()}
     places = place_services(bundle, states, wishes, intent.choices, drained, intent.away, former)
-    listed_members = choose_listed(bundle, states, intent.members)
+    listed_members = choose_listed(bundle, states, intent.members, intent.choices.members)
     divided = {*find_placement(states)["divided"]}
     find_kept = partial(
         find_kept_data, states, bundle, volumes=around.outlook.volumes, written=around.written
@@ -124,19 +125,23 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
     all_hosts = {name: [*own, *kept.get(name, ())] for name, own in hosts.items()}
     kept_data = find_kept(hosts=all_hosts)
     bundle = divide_replicas(bundle, all_hosts, divided)
-    data = plan_data(
-        bundle,
-        states,
-        hosts,
-        intent.choices,
-        removes_orphans=intent.remove_orphans,
-        namesake=around.namesake,
-        kept=kept,
-        outlook=around.outlook,
-    )
-    doublings = [*find_doublings(bundle, states, all_hosts, intent.choices, listed_members)]
-    wished = intent.typed if intent.target else hosts
-    raise_refusals([*list_doubling_refusals(doublings, intent.choices, wished)])
+    separate = intent.choices.services.get(Answer.SEPARATE, ())
+    members = find_sets(bundle, states, all_hosts, listed_members, kept_data, separate)
+    doublings = [*find_doublings(bundle, states, all_hosts, intent.choices, listed_members, kept_data)]
+    wished = intent.typed if intent.target or intent.one_off else hosts
+    refusals = [*list_doubling_refusals(doublings, intent.choices, wished, members)]
+    with collect_refusals(refusals):
+        data = plan_data(
+            bundle,
+            states,
+            hosts,
+            intent.choices,
+            removes_orphans=intent.remove_orphans,
+            namesake=around.namesake,
+            kept=kept,
+            outlook=around.outlook,
+        )
+    raise_refusals(refusals)
     if restore := intent.restore:
         data.notes += describe_rivals(bundle.name, data, states, restore.service)
         if restore.clears_target:
@@ -168,9 +173,9 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
         local=local,
         kept=kept,
         kept_data=kept_data,
-        members=find_sets(bundle, states, all_hosts, listed_members, kept_data),
+        members=members,
         listed_members=listed_members,
-        doublings=doublings,
+        doublings=[found for found in doublings if found.is_common],
         data=data,
         stopping=stopping,
         removed=frozenset((*data.replaced, *((h, name) for h in stopping for name in stopping[h]))),

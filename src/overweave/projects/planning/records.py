@@ -74,6 +74,7 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         members=[[*services] for services in decided.members],
         listed_members=[[*services] for services in decided.listed_members.sets],
         non_members=[*decided.listed_members.exceptions],
+        told_members=[*decided.listed_members.told],
         divided=sorted({*bundle.divided, *(orphans.keys() & last["divided"])}),
         detour_clients=sorted(detours.clients),
         detour_exceptions=sorted(detours.exceptions),
