@@ -8,14 +8,13 @@ import socket
 from ipaddress import IPv4Address, IPv4Network
 
 import pytest
-from tests.lab import variety
+from tests.lab import drill, variety
 from tests.lab.marks import CURRENT
 from tests.lab.projects import SERVER, Project
 from tests.lab.swarms import create_swarm_bed
 from tests.lab.test_take_over import write_on_host
 
 from overweave.agent.linux.namespaces import enter_namespace
-from overweave.lab import drill
 
 pytestmark = pytest.mark.lab
 
