@@ -146,3 +146,21 @@ def test_undo_names_a_password_that_it_takes_back(blog):
         "PASSWORD has its former value again",
         ["old", "old"],
     )
+
+
+def test_rollback_keeps_a_rotated_password_on_demand(blog):
+    blog.begin().release(2)
+    blog.release(3, password="new")
+    blog.type("rollback web --keep-settings")
+    assert (blog.list_images(), blog.list_passwords()) == (["web:2", "worker:3"], ["new", "new"])
+    blog.type("rollback web --keep-settings")
+    assert blog.list_images() == ["web:1", "worker:3"]
+    with pytest.raises(OverweaveError, match="has no earlier image of web"):
+        blog.type("rollback web --keep-settings")
+    blog.type("rollback --to 1 --keep-settings")
+    assert (blog.list_images(), blog.list_passwords()) == (["web:1", "worker:1"], ["new", "new"])
+    assert tool.list_findings(tool.open_session(blog.hosts)) == []
+    # What runs now is the way back from the next release.
+    blog.release(4, password="new")
+    blog.type("rollback")
+    assert (blog.list_images(), blog.list_passwords()) == (["web:1", "worker:1"], ["new", "new"])

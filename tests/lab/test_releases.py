@@ -313,3 +313,53 @@ def test_first_update_of_a_project_of_the_release_can_be_rolled_back(tmp_path):
             f"1{SHOP_FILES['start']}",
             "1",
         ]
+
+
+BLOG_FILES = {
+    "compose.yaml": """\
+services:
+  web:
+    build: .
+    container_name: web
+    restart: unless-stopped
+    ports: ["80:80"]
+    environment: [PASSWORD]
+    volumes: ["uploads:/uploads"]
+volumes: {uploads: }
+""",
+    "Dockerfile": 'FROM IMAGE\nCOPY start /\nSTOPSIGNAL KILL\nCMD ["sh", "/start"]\n',
+}
+SERVE = "exec httpd -f -h /uploads"
+
+
+def test_service_with_uploads_goes_back_unless_it_has_changed_one(tmp_path):
+    with create_project_bed(CURRENT, tmp_path) as bed:
+        (blog := Project(bed, "blog")).write(BLOG_FILES)
+
+        def release(script, password="old"):
+            blog.write(
+                {"start": f"echo ok > /uploads/index.html\n{script}\n", ".env": f"PASSWORD={password}\n"}
+            )
+            return blog.up(*blog.place(web=1))
+
+        def describe():
+            return blog.on(1, "docker exec web sh -c 'tail -1 /start; echo $PASSWORD'").splitlines()
+
+        release(f"{SERVE} # 1").ok()
+        blog.on(1, "docker exec web sh -c 'echo one > /uploads/photo'")
+
+        assert "blog is back at release 1" in (failed := release("touch /uploads/new; exit 3")).said, failed
+        assert describe() == [f"{SERVE} # 1", "old"]
+
+        # It loses a lock once.
+        said = release(f"[ -e /lost ] || {{ touch /lost; exit 1; }}\n{SERVE} # 2", "new").ok().said
+        assert describe() == [f"{SERVE} # 2", "new"], said
+
+        blog.fab("rollback", "--keep-settings", "--yes").ok()
+        assert describe() == [f"{SERVE} # 1", "new"]
+
+        said = release("rm -f /uploads/photo; exit 3", "new").said
+        assert "blog is still broken: web stays at the new version, because /uploads/photo has been" in said
+        assert "is back at" not in said
+        blog.fab("rollback", "--yes").ok()
+        assert describe() == [f"{SERVE} # 1", "new"]

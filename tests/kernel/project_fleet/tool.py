@@ -53,7 +53,9 @@ def make_change(session, source, words):
     survey = kinds.Survey(session.wanted, projects, {source.file.name: source}, survey_drains(session), away)
     match task:
         case "rollback":
-            return kinds.for_rollback(survey, values["service"], values["to"], instructions)
+            return kinds.for_rollback(
+                survey, values["service"], values["to"], instructions, keeps_settings=values["keep_settings"]
+            )
         case "drain" if values["undo"]:
             return kinds.for_undrain(survey, values["host"], instructions)
         case "drain":

@@ -62,7 +62,8 @@ def releases(
     | INSTRUCTION_HELP
     | {
         "to": "the number of a release, as `releases` lists it (default: the one that ran before); "
-        "it may also follow the task without the option"
+        "it may also follow the task without the option",
+        "keep_settings": "take back only the images; variables, secrets and files stay as they run now",
     },
 )
 def rollback(
@@ -73,6 +74,7 @@ def rollback(
     env_file: list[str] | None = None,
     service: list[str] | None = None,
     to: int = 0,
+    keep_settings: bool = False,
     instructions: Instructions = INSTRUCTIONS,
 ) -> None:
     """
@@ -88,7 +90,7 @@ def rollback(
         selection = Selection(compose, project, env_file)
         named, to = _take_release_number(run, selection, service or (), to)
         survey = survey_releases(run, find_projects(run, selection, named), selection)
-        change = for_rollback(survey, named, to, instructions)
+        change = for_rollback(survey, named, to, instructions, keeps_settings=keep_settings)
         if not (outcome := perform_change(run, change)):
             return
         run.progress("", change.result)

@@ -24,6 +24,7 @@ from overweave.projects.reading.kept_data import list_present_keepers
 from overweave.projects.reading.read import Reading, read_bundle
 from overweave.projects.releases.history import (
     Target,
+    choose_images,
     choose_target,
     find_history,
 )
@@ -35,6 +36,9 @@ from .lost_services import find_lost_service
 from .model import Change, Checkout, HostMark, Instructions, Kept, Networks
 
 NO_MIGRATION = "a rollback undoes no migration, and runs no job: the data stays as it is"
+FORMER_SETTINGS = (
+    "former settings return, too; after a rotated password, `--keep-settings` takes only the images"
+)
 
 
 class UpRequest(NamedTuple):
@@ -133,18 +137,26 @@ def _read_checkouts(fleet: Fleet, sources: Sequence[ComposeSource], request: UpR
     ]
 
 
-def for_rollback(survey: Survey, services: Sequence[str], number: int, instructions: Instructions) -> Change:
+def for_rollback(
+    survey: Survey,
+    services: Sequence[str],
+    number: int,
+    instructions: Instructions,
+    *,
+    keeps_settings: bool = False,
+) -> Change:
     """Return the change of a project, or of some services, to the release before, or to that with a
-    ``number``. Raises `UsageError` and `Refused`."""
+    ``number``. One that ``keeps_settings`` takes only the images from there. Raises `UsageError`
+    and `Refused`."""
     name = _choose_project(survey.projects, services)
     states = survey.projects[name]
     history = find_history(states)
     is_behind = find_placement(states)["behind"] and not (services or history["unfinished"])
-    if number == history["current"] and is_behind:
+    if number == history["current"] and is_behind and not keeps_settings:
         # Single services that were rolled back stay so.
         catching_up = for_catching_up(survey._replace(projects={name: states}), instructions)
         return replace(catching_up, result=f"{name} is back at release {number}")
-    target = choose_target(name, history, services, number)
+    target = (choose_images if keeps_settings else choose_target)(name, history, services, number)
     # An unfinished run may have removed a service, and given its data to one that is left as it is.
     removed = history["running"].keys() - find_placement(states)["services"].keys()
     halfway = {*history["unfinished"], *removed} if history["unfinished"] else set()
@@ -162,10 +174,15 @@ def for_rollback(survey: Survey, services: Sequence[str], number: int, instructi
             for service in sorted(stateful.intersection(target.removed))
         ),
     ]
+    if "image, settings" in " ".join(compare_versions(history["running"], target.versions).values()):
+        notes.append(FORMER_SETTINGS)
     unmoved = find_former_hosts(states, has_started=False)
     places = {service: hosts for service, hosts in unmoved.items() if service not in left}
     subject = f"{', '.join(services)} of {name}" if services else name
     goal = f"release {number or target.number}" if number or not services else "the version before"
+    if keeps_settings:
+        goal = f"the images of release {number}" if number else "the images before"
+        goal += ", with the present settings"
     leaves_running = target.number != history["current"] or compare_versions(
         history["running"], target.versions
     )
@@ -173,7 +190,7 @@ def for_rollback(survey: Survey, services: Sequence[str], number: int, instructi
     target = target._replace(replaces_missing=not leaves_running)
     cause = Cause(ROLLBACK, release=number if services else target.number, services=services)
     return Change(
-        cause if leaves_running else Cause(ROLLBACK),
+        cause if leaves_running and not keeps_settings else Cause(ROLLBACK),
         [Kept(name, states, target, places, left, source=survey.sources.get(name))],
         instructions,
         question=f"This returns {subject} to {goal}.",

@@ -8,6 +8,7 @@ from shlex import quote
 from typing import NamedTuple
 
 from overweave.agent.model.releases import (
+    ROLLBACK,
     UP,
     Attempt,
     History,
@@ -189,6 +190,35 @@ def choose_target(project: str, history: History, services: Sequence[str], numbe
     )
 
 
+def choose_images(project: str, history: History, services: Sequence[str], number: int) -> Target:
+    """Return the running versions with earlier images, for some services or for all. A ``number`` other than
+    0 names their release. Raises `Refused`."""
+    running = history["running"]
+    if half := [n for n in history["unfinished"] if get_attempt(history, n)["kind"] != ROLLBACK]:
+        raise Refused(
+            f"a change of {', '.join(half)} is half done, and the hosts have not kept its settings",
+            hint="check out the former code, and run `overweave up` with the present variables",
+        )
+
+    def list_other_images(release: Release) -> dict[str, list[str]]:
+        names = (name for name in services or running if name in running and name in release["versions"])
+        images = {name: release["versions"][name]["images"].get("", []) for name in names}
+        return {name: own for name, own in images.items() if own and own != running[name]["images"].get("")}
+
+    releases = [r for r in history["releases"] if r["number"] == number] if number else list_lineage(history)
+    others = [*map(list_other_images, releases)]
+    # An earlier rollback of this kind has left the current release.
+    if not (found := next(filter(None, others[others.index({}) if {} in others else 0 :]), None)):
+        whose = f" of {', '.join(services)}" if services else ""
+        raise _refuse_missing(
+            project, f"has no {'release with another' if number else 'earlier'} image{whose}"
+        )
+    versions = {
+        name: running[name] | {"images": running[name]["images"] | {"": found[name]}} for name in found
+    }
+    return Target(history["current"], running | versions)
+
+
 def _is_leaving_release(history: History) -> bool:
     """Return whether an unfinished rollback leads away from the current release."""
     attempts = (get_attempt(history, name) for name in history["unfinished"])
@@ -214,7 +244,12 @@ def _choose_version(project: str, history: History, name: str, named: Release | 
     if named and name in named["versions"]:
         return named["versions"][name]
     earlier = [release["versions"].get(name) for release in list_lineage(history)]
-    present = next((index for index, found in enumerate(earlier) if not describe_change(found, running)), 0)
+    same = [index for index, found in enumerate(earlier) if not describe_change(found, running)]
+    # After `choose_images`, no release has the version that runs.
+    same += (
+        i for i, found in enumerate(earlier) if found and running and found["images"] == running["images"]
+    )
+    present = next(iter(same), 0)
     for version in () if named else filter(None, earlier[present:]):
         if describe_change(version, running):
             return version
