@@ -196,3 +196,30 @@ def test_detour_moves_a_flow_of_datagrams_spares_probes_and_expires(fleet):
         write_detours({shop.far.address: shop.near.address}, 0.2)
         wait_for(lambda: not read_detours(), 10, "the detour's end")
     assert_arrives(shop.client, shop.far, port=83)
+
+
+@pytest.mark.parametrize("calls_back", [True, False])
+@pytest.mark.parametrize("family", ["address", "address6"])
+def test_hidden_container_is_called_back_once_it_has_called(fleet, calls_back, family):
+    shop = Shop(fleet)
+    hub, hidden, other = (getattr(container, family) for container in (shop.client, shop.far, shop.near))
+
+    def hide(*, expires=True):
+        with shop.client.entered():
+            write_translations(
+                "shop", {hidden: {"address": other, "expires": expires}}, 60, calls_back=calls_back
+            )
+
+    hide()
+    shop.client.listen(82)
+    path, address = f"/proc/{shop.far.pid}/ns/net", shop.client.address
+    probes = Probe(path, address), Probe(path, address, 82), Probe(path, address, 83, by_udp=True)
+    assert all(answer.kind for answer in send_probes(probes, 5).values())
+    assert shop.connect(hidden)[1] is shop.near
+
+    with shop.far.entered():
+        socket.create_connection((hub, 82), 10).close()
+    hide()
+    assert shop.connect(hidden)[1] is (shop.far if calls_back else shop.near)
+    hide(expires=False)
+    assert shop.connect(hidden)[1] is shop.near

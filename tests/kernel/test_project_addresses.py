@@ -11,6 +11,7 @@ from tests.kernel.project_fleet.commands import open_session
 from tests.kernel.project_fleet.networks import KINDS, Overlay
 from tests.kernel.test_project_data import Shop
 
+from overweave.agent.linux.translations import write_detours
 from overweave.core.errors import OverweaveError
 
 pytestmark = pytest.mark.kernel
@@ -222,3 +223,12 @@ def test_hosts_that_pin_at_the_same_time_get_different_addresses(project_hosts, 
     site.write_release(["worker"])
     site.run("up worker --place=worker=a,c")
     assert len({run.addresses[0] for run in site.clients.living if run.is_pinned}) == 4
+
+
+def test_detour_of_a_frozen_monitor_follows_the_update_of_its_stand_in(project_hosts, tmp_path):
+    site, failed = Site(project_hosts, tmp_path, KINDS["overlay"](NETWORK), **START_FIRST), "10.99.0.1"
+    with site.get_run("proxy").sandbox.entered():
+        write_detours({failed: site.get_run("api").addresses[0]}, 600)
+    site.write_release()
+    site.run("up")
+    assert site.call([failed]) == site.get_run("api").addresses[:1]

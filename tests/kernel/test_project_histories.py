@@ -11,6 +11,7 @@ from tests.kernel.project_fleet.disk_history import LAYOUTS, DiskHistory
 from tests.kernel.project_fleet.handwork_history import HandworkHistory
 from tests.kernel.project_fleet.history import History, run_history
 from tests.kernel.project_fleet.member_history import MemberHistory
+from tests.kernel.project_fleet.replica_history import ReplicaHistory
 from tests.lab.test_released import extract_release
 
 from overweave.core.errors import Interrupted
@@ -21,6 +22,7 @@ DISK_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", len(LAYOUTS)))
 ADOPTION_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", len(BEGINNINGS)))
 HANDWORK_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "3"))
 MEMBER_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "4"))
+REPLICA_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "3"))
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -54,6 +56,13 @@ def test_no_history_that_begins_under_plain_compose_breaks_a_promise(project_hos
 def test_no_history_stops_two_members_of_a_set(project_hosts, seed):
     history = run_history(project_hosts, seed, 12, MemberHistory)
     assert not history.broken, "\n".join([*history.log, *history.broken])
+
+
+@pytest.mark.parametrize("seed", range(REPLICA_SEEDS))
+def test_no_history_leads_a_write_to_the_data_of_another_replica(project_hosts, seed):
+    history = run_history(project_hosts, seed, 10, ReplicaHistory)
+    assert not history.broken, "\n".join([*history.log, *history.broken])
+    assert history.detours
 
 
 @pytest.mark.long

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 from tests.lab.cluster_images import REDIS
@@ -10,6 +11,7 @@ from tests.lab.marks import CURRENT
 from tests.lab.projects import Project
 from tests.lab.swarms import create_swarm_bed
 
+from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
@@ -162,3 +164,42 @@ def test_sentinels_count_three_after_an_update_and_a_drain_and_the_next_fail_ove
     wait_for(lambda: redis.find_master() == moved, 90, "the fail-over")
     assert redis.run_in(1, "sentinel", WRITE_FOR_THREE_TIMEOUTS).split() == ["OK"] * 60
     assert redis.find_master() == moved
+
+
+WITH_VOLUME = replace(REDIS, name="debian-redis-volume:1", config={"Volumes": {"/data": {}}})
+REPLICAS = f"""\
+services:
+  redis:
+    image: {WITH_VOLUME.name}
+    command: [sh, -c, "touch /data/r.conf; exec redis-server /data/r.conf --protected-mode no --dir /data"]
+  sentinel:
+    image: {WITH_VOLUME.name}
+    command: [sh, -c, "touch /data/s.conf; exec redis-server /data/s.conf --sentinel"]
+"""
+
+
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_fail_over_settles_between_replicas_that_have_only_the_volume_of_their_image(tmp_path, backend):
+    """They are no members, so nothing but its program keeps Sentinel from getting detours."""
+    with create_swarm_bed(CURRENT, tmp_path) as bed:
+        WITH_VOLUME.load(*bed.hosts)
+        (redis := Redis(bed, "rs")).write({"compose.yaml": REPLICAS})
+        entry = {"file": str(redis.folder), "members": [{"except": ["redis", "sentinel"]}]}
+        bed.write(bed.inventory.name, bed.wanted() | {"backend": backend, "compose": [entry]})
+        redis.release(1, "--place=sentinel=host1", "--place=redis=host2,host3")
+        assert redis.on(1, "systemctl is-active overweave-monitor").strip() == "active"
+        master, replica = (redis.run_in(number, "redis", "hostname -i") for number in (2, 3))
+
+        def ask_sentinel(words):
+            return redis.run_in(1, "sentinel", f"redis-cli -p 26379 sentinel {words}").split()
+
+        redis.run_in(3, "redis", f"redis-cli replicaof {master} 6379")
+        wait_for(lambda: "link_status:up" in redis.run_in(3, "redis", "redis-cli info"), 60, "the replica")
+        ask_sentinel(f"monitor m {master} 6379 1")
+        ask_sentinel("set m down-after-milliseconds 5000 failover-timeout 10000")
+        wait_for(lambda: "ok" in ask_sentinel("replicas m"), 60, "Sentinel to know the replica")
+
+        faults.cut_off_peers(bed.hosts[1], *(str(bed.hosts[n].address) for n in (0, 2)))
+        wait_for(lambda: ask_sentinel("get-master-addr-by-name m")[0] == replica, 90, "the fail-over")
+        assert redis.run_in(1, "sentinel", WRITE_FOR_THREE_TIMEOUTS).split() == ["OK"] * 60
+        assert redis.run_in(3, "redis", "redis-cli role").split()[0] == "master"

@@ -9,6 +9,8 @@ service has had while it ran.
 5. After a successful change, each remembered address leads to a serving container of its service, unless
    that has members.
 6. `down` leaves no translation and no holder.
+7. No write reaches another replica's data: only a proxy's call leads from a container with data to a host on
+   which its service has run at the same time. 5 yields to that.
 
 Docker frees an address of its own choice as soon as the container stops. So 1 and 5 hold for such an address
 only if a successful command has vacated it, and while its service exists. Otherwise it is *loose*. So is one
@@ -24,13 +26,15 @@ HOLD_LABEL = "io.overweave.hold"
 
 
 class Run:
-    """A container from one start to its end. ``remembered`` has the last run it knows at each address."""
+    """A container from one start to its end. ``remembered`` has the last run it knows at each address.
+    ``fellows`` are the other hosts on which its service had data when a command last succeeded."""
 
     def __init__(self, host, container, endpoint):
         self.host, self.container, self.sandbox = host, container, container.sandbox
         self.addresses, self.is_pinned = [*endpoint.addresses.values()], bool(endpoint.asked)
         self.project, self.service = container.project, (container.project, container.service)
         self.remembered, self.is_loose, self.is_given_up = {}, False, False
+        self.fellows = set()
 
     def __str__(self):
         return f"{self.container.name} on {self.host}"
@@ -67,6 +71,8 @@ class Clients:
         self.failing_over, self._hosts = "", set()
         self.members = set()
         """Each project and service that is in a set."""
+        self.proxies = set()
+        """Each project and service whose calls may reach any replica."""
         # Hosts work in parallel.
         self._lock = threading.Lock()
         if network:
@@ -124,6 +130,7 @@ class Clients:
         living = self.living
         owners = {address: run for run in living for address in run.addresses}
         for client in living:
+            self.examine_writes(client, {old: new["address"] for old, new in client.read_targets().items()})
             for address, target in client.read_targets().items():
                 owner, reached = owners.get(address), owners.get(target["address"])
                 if owner and owner.is_serving and not target["expires"] and client.is_alive:
@@ -136,6 +143,20 @@ class Clients:
                     meant = next((run for run in own if target["address"] in run.addresses), known)
                     if not known.is_loose:
                         self._blame(meant, f"{client} sends {address} of {known} to {reached}")
+
+    def examine_writes(self, client, targets):
+        """Examine where a client's kernel sends some addresses."""
+        owners = {address: run for run in self.living for address in run.addresses}
+        for address, target in targets.items() if client.service not in self.proxies else ():
+            known, reached = client.remembered.get(address), owners.get(target)
+            if known and reached and reached.service == known.service and reached.host in known.fellows:
+                self._note(f"what {client} writes to {known} reaches the data of {reached}")
+
+    def _note_fellows(self):
+        runs = [run for run in self.living if run.host in self._hosts and not run.is_given_up]
+        keepers = [run for run in runs if any(mount["RW"] for mount in run.container.mounts)]
+        for run in keepers:
+            run.fellows = {other.host for other in keepers if other.service == run.service} - {run.host}
 
     def _is_succeeded(self, run, address):
         """Return whether another container of a run's service is at an address, or about to be.
@@ -165,6 +186,7 @@ class Clients:
             self.settle()
             raise
         self.settle(has_succeeded=True)
+        self._note_fellows()
         started = self.runs[count:]
         for run in (run for run in started if run.is_alive and run.container not in existing):
             self._examine_successor(run, before)
@@ -209,7 +231,13 @@ class Clients:
             targets = client.read_targets()
             for address, known in client.remembered.items():
                 reached = targets[address]["address"] if address in targets else address
-                if known.service in due and not known.is_loose and serving.get(reached) != known.service:
+                is_led = client.service in self.proxies or not known.fellows
+                if (
+                    known.service in due
+                    and is_led
+                    and not known.is_loose
+                    and serving.get(reached) != known.service
+                ):
                     self._note(f"{client} remembers {address} of {known}, and nothing serves at {reached}")
 
     def examine_down(self, project, hosts):

@@ -1,5 +1,7 @@
 """Where clients send the addresses of a service, and which of their rules count as wrong."""
 
+import json
+
 import pytest
 from tests.unit.projects.address_surveys import (
     BEFORE_RUN,
@@ -15,7 +17,7 @@ from tests.unit.projects.address_surveys import (
     make_stranger,
 )
 
-from overweave.agent.model.addresses import Target, compose_tables
+from overweave.agent.model.addresses import Target, compose_tables, parse_book
 from overweave.fleet.fault import Fault
 from overweave.projects.addresses.decisions import AddressDecisions, AddressScope
 from overweave.projects.addresses.translations import choose_holders, translate_addresses
@@ -115,6 +117,62 @@ def test_hidden_container_is_reached_only_by_clients_that_need_it(client, new_ro
     translations = {"net": translate_addresses(leases, hides=False)}
     tables = compose_tables("shop", translations, leases.fleet.surveys["a"]["networks"])
     assert (FIRST in tables[client["container"]]) == is_translated
+
+
+ON_TWO = {"services": {"web": ["a", "b"]}}
+WITH_DATA = {"stateful": ["web"]}
+FELLOW = make_endpoint("fellow", LAST)
+
+
+def find_targets(endpoints, book, placement):
+    """Return where `FIRST` leads a proxy and an application during an update, while a fellow serves on b."""
+    clients = [
+        make_stranger(takes_detours=True) | {"container": "proxy"},
+        make_stranger(DOCKERS) | {"container": "app"},
+    ]
+    leases = make_leases([*endpoints, *clients], {"shop": book}, on_b=[FELLOW], placement=placement)
+    translations = {"net": translate_addresses(leases, hides=True)}
+    tables = compose_tables("shop", translations, leases.fleet.surveys["a"]["networks"])
+    return tuple(
+        tables[name][FIRST]["address"] if FIRST in tables[name] else None for name in ("proxy", "app")
+    )
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "placement", "targets"),
+    [
+        pytest.param([HIDDEN, SERVING], ON_TWO, (SECOND, SECOND), id="its successor"),
+        pytest.param([HIDDEN], ON_TWO, (LAST, None), id="a fellow"),
+        pytest.param([HIDDEN], ON_TWO | {"detour_exceptions": ["web"]}, (None, None), id="an exception"),
+        pytest.param([HIDDEN], {"services": {"web": ["b"]}}, (LAST, LAST), id="its successor after a move"),
+        pytest.param(
+            [HIDDEN],
+            ON_TWO | {"members": [["db"]], "network_owners": {"db": "web"}},
+            (None, None),
+            id="it has the namespace of a member",
+        ),
+    ],
+)
+def test_only_a_proxy_is_led_from_a_hidden_container_to_another_replica(endpoints, placement, targets):
+    assert find_targets(endpoints, {}, placement) == targets
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "before", "now", "targets"),
+    [
+        pytest.param([SERVING], ON_TWO, ON_TWO, (SECOND, SECOND), id="its successor"),
+        pytest.param([SERVING | {"is_ready": False}], ON_TWO, ON_TWO, (LAST, SECOND), id="one that starts"),
+        pytest.param([], ON_TWO, {"services": {"web": ["b"]}}, (LAST, LAST), id="a fellow without data"),
+        pytest.param([], ON_TWO | WITH_DATA, {"services": {"web": ["b"]}}, (LAST, None), id="one with data"),
+        pytest.param([], WITH_DATA, {"services": {"web": ["b"]}}, (LAST, LAST), id="its data has moved"),
+    ],
+)
+def test_only_a_proxy_is_led_from_a_former_address_to_other_data(endpoints, before, now, targets):
+    noted = make_leases(
+        [make_endpoint("old", FIRST, is_asked=True)], {"shop": {FIRST: IN_USE}}, placement=before
+    )
+    book = parse_book(json.dumps({"net": noted.leases}))["net"]
+    assert find_targets(endpoints, book, before | now) == targets
 
 
 HOLDER = make_stranger(DOCKERS, holds_for="shop", is_client=False)

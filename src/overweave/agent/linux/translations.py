@@ -5,6 +5,9 @@
       chain calls { type nat hook output priority -110; dnat to ip daddr map @targets }
     }
 
+A container that an update hides may call a client, and wait to be called back. So a chain `answers` notes
+such callers in a set, and a rule before the translation lets the calls of their addresses pass.
+
 The monitor has one more table of this kind, `overweave.detours`, so that it and `up` never undo each other's
 writes. Its chain comes first, and lets our probes pass, which must measure the container that they name.
 
@@ -50,6 +53,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
 
 TABLE_PREFIX, CHAIN, MAP = "overweave-", b"calls\0", b"targets\0"
+ANSWERS, CALLERS = b"answers\0", b"callers\0"
 DETOUR_TABLE = "overweave.detours"
 PROBE_MARKS = (
     (socket.IPPROTO_ICMP, 4, struct.pack("!H", PROBE_PORT)),
@@ -64,9 +68,9 @@ ELEMENTS_PER_MESSAGE = 500
 # From linux/netfilter/nf_tables.h. The numbers of attributes are explained where they are used.
 NEW_TABLE, GET_TABLE, DELETE_TABLE, NEW_CHAIN, NEW_RULE, DELETE_RULES = 0, 1, 2, 3, 6, 8
 NEW_SET, NEW_ELEMENTS, GET_ELEMENTS, DELETE_ELEMENTS = 9, 12, 13, 14
-OUTPUT, PRIORITY, DETOUR_PRIORITY = 3, -110, -111
+INPUT, OUTPUT, PRIORITY, DETOUR_PRIORITY = 1, 3, -110, -111
 LAYER_4_PROTOCOL, TRANSPORT_HEADER, EQUALS, VERDICT, ACCEPT, APPEND = 16, 2, 0, 0, 1, 0x800
-IS_MAP, HAS_TIMEOUTS, NETWORK_HEADER, DNAT = 0x8, 0x10, 1, 1
+IS_MAP, HAS_TIMEOUTS, NETWORK_HEADER, DNAT, UPDATE = 0x8, 0x10, 1, 1, 1
 LAYOUTS = {socket.AF_INET: (7, 16, 4), socket.AF_INET6: (8, 24, 16)}
 """For each family: the type by which `nft` shows an address, and the destination's offset and length."""
 
@@ -116,8 +120,11 @@ def _read_elements(sock: socket.socket, family: int, name: str) -> Iterator[tupl
             yield key, Target(address=value, expires=4 in element)
 
 
-def write_translations(project: str, wanted: Mapping[str, Target], seconds: float) -> None:
-    """Give a project exactly these translations, in one transaction. Some expire after so many seconds."""
+def write_translations(
+    project: str, wanted: Mapping[str, Target], seconds: float, *, calls_back: bool = False
+) -> None:
+    """Give a project exactly these translations, in one transaction. Some expire after so many seconds. A
+    client that ``calls_back`` skips one of those once it has been called from its address."""
     present = read_translations().get(project)
     if present is None and not wanted:
         return
@@ -125,8 +132,12 @@ def write_translations(project: str, wanted: Mapping[str, Target], seconds: floa
     for family in LAYOUTS:
         table = _pack_table(family, TABLE_PREFIX + project)
         own = {key: target for key, target in wanted.items() if _get_family(key) == family}
+        hidden = [key for key, target in own.items() if calls_back and target["expires"]]
+        if hidden:
+            changes += _list_caller_changes(family, table, hidden, seconds)
         if own:
-            changes += _list_table_changes(family, table, own, seconds)
+            exemptions = (_pack_callback(family, address) for address in hidden)
+            changes += _list_table_changes(family, table, own, seconds, PRIORITY, exemptions)
         elif present == {} or any(_get_family(key) == family for key in present or ()):
             changes += ((NEW_TABLE, table, CREATE), (DELETE_TABLE, table, 0))
     change_nftables(*changes)
@@ -145,7 +156,8 @@ def write_detours(wanted: Mapping[str, str], seconds: float, lost: Collection[st
     for family in {*map(_get_family, (*present, *wanted))}:
         own = {a: Target(address=wanted[a], expires=True) for a in wanted if _get_family(a) == family}
         table = _pack_table(family, DETOUR_TABLE)
-        changes += _list_table_changes(family, table, own, seconds, DETOUR_PRIORITY, PROBE_MARKS)
+        exemptions = (_pack_exemption(*mark) for mark in PROBE_MARKS)
+        changes += _list_table_changes(family, table, own, seconds, DETOUR_PRIORITY, exemptions)
     if changes:
         change_nftables(*changes, may_wait=True)
     _end_stale_connections(present, wanted, lost)
@@ -185,8 +197,8 @@ def _list_table_changes(
     table: bytes,
     wanted: Mapping[str, Target],
     seconds: float,
-    priority: int = PRIORITY,
-    exempt: Iterable[tuple[int, int, bytes]] = (),
+    priority: int,
+    exemptions: Iterable[bytes],
 ) -> Iterator[tuple[int, bytes, int]]:
     """Yield the changes that create a table, or refill it. Its chain stays, since open connections need
     it."""
@@ -205,7 +217,7 @@ def _list_table_changes(
     yield NEW_CHAIN, table + pack_attribute(3, CHAIN) + hook + pack_attribute(7, b"nat\0"), CREATE
     yield NEW_SET, in_map + b"".join(_pack_number(*setting) for setting in settings.items()), CREATE
     yield DELETE_RULES, rules, 0
-    for rule in (*(_pack_exemption(*mark) for mark in exempt), b"".join(expressions)):
+    for rule in (*exemptions, b"".join(expressions)):
         yield NEW_RULE, rules + pack_attribute(4 | NESTED, rule), CREATE | APPEND
     yield DELETE_ELEMENTS, in_map, 0
     elements = [_pack_element(family, key, target, seconds) for key, target in wanted.items()]
@@ -214,17 +226,59 @@ def _list_table_changes(
         yield NEW_ELEMENTS, in_map + listed, CREATE
 
 
+def _list_caller_changes(
+    family: socket.AddressFamily, table: bytes, hidden: Iterable[str], seconds: float
+) -> Iterator[tuple[int, bytes, int]]:
+    """Yield the changes after which a ``hidden`` address that calls is noted for so many seconds, unless it
+    only probes. A chain for NAT sees only the first packet of each connection."""
+    kind, offset, length = LAYOUTS[family]
+    hook = pack_attribute(4 | NESTED, pack_nft_numbers(INPUT, PRIORITY))
+    rules = table + pack_attribute(2, ANSWERS)
+    settings = {3: HAS_TIMEOUTS, 4: kind, 5: length, 10: family + 1}
+    # The set, the operation, the register of the key, and the timeout.
+    update = pack_attribute(1, CALLERS) + _pack_number(3, UPDATE) + _pack_number(4, 1)
+    note = pack_nft_expression("dynset", update + pack_attribute(6, struct.pack("!Q", round(seconds * 1000))))
+    notes = (_pack_address_match(family, offset - length, address) + note for address in hidden)
+    yield NEW_TABLE, table, CREATE
+    yield NEW_CHAIN, table + pack_attribute(3, ANSWERS) + hook + pack_attribute(7, b"nat\0"), CREATE
+    yield (
+        NEW_SET,
+        table + pack_attribute(2, CALLERS) + b"".join(_pack_number(*s) for s in settings.items()),
+        CREATE,
+    )
+    yield DELETE_RULES, rules, 0
+    for rule in (*(_pack_exemption(*mark) for mark in PROBE_MARKS), *notes):
+        yield NEW_RULE, rules + pack_attribute(4 | NESTED, rule), CREATE | APPEND
+
+
+def _pack_callback(family: socket.AddressFamily, address: str) -> bytes:
+    """Build a rule that accepts the packets to an address that is among the callers."""
+    lookup = pack_nft_expression("lookup", pack_attribute(1, CALLERS) + _pack_number(2, 1))
+    return _pack_address_match(family, LAYOUTS[family][1], address) + lookup + _pack_accept()
+
+
+def _pack_address_match(family: socket.AddressFamily, offset: int, address: str) -> bytes:
+    """Build the expressions that match an address at an offset, and leave it in the first register."""
+    packed = socket.inet_pton(family, address)
+    load = pack_nft_expression("payload", pack_nft_numbers(1, NETWORK_HEADER, offset, len(packed)))
+    return load + pack_nft_expression("cmp", pack_nft_numbers(1, EQUALS) + pack_nft_value(3, packed))
+
+
 def _pack_exemption(protocol: int, offset: int, value: bytes) -> bytes:
     """Build a rule that accepts the packets of a protocol whose header has a value at an offset."""
-    accept = pack_attribute(2 | NESTED, pack_attribute(2 | NESTED, pack_nft_numbers(ACCEPT)))
     expressions = (
         pack_nft_expression("meta", pack_nft_numbers(1, LAYER_4_PROTOCOL)),
         pack_nft_expression("cmp", pack_nft_numbers(1, EQUALS) + pack_nft_value(3, bytes([protocol]))),
         pack_nft_expression("payload", pack_nft_numbers(1, TRANSPORT_HEADER, offset, len(value))),
         pack_nft_expression("cmp", pack_nft_numbers(1, EQUALS) + pack_nft_value(3, value)),
-        pack_nft_expression("immediate", pack_nft_numbers(VERDICT) + accept),
+        _pack_accept(),
     )
     return b"".join(expressions)
+
+
+def _pack_accept() -> bytes:
+    accept = pack_attribute(2 | NESTED, pack_attribute(2 | NESTED, pack_nft_numbers(ACCEPT)))
+    return pack_nft_expression("immediate", pack_nft_numbers(VERDICT) + accept)
 
 
 def _pack_element(family: int, address: str, target: Target, seconds: float) -> bytes:

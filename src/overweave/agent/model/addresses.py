@@ -30,9 +30,11 @@ ends by itself, in case the run was cut off."""
 
 
 class LeaseOfMember(TypedDict, total=False):
-    """Only the lease of a service in a set has the number of its ``member``, which is 0 if nobody knows."""
+    """Only the lease of a service in a set has the number of its ``member``, which is 0 if nobody knows. One
+    that ``has_fellows`` was used beside replicas on other hosts."""
 
     member: int
+    has_fellows: bool
 
 
 class Lease(LeaseOfMember):
@@ -126,9 +128,13 @@ class Audience(TypedDict, total=False):
 
 class Translation(Target, Audience):
     """A `Target` for an address of a service. It ``is_vacant`` if no container has that address, and
-    ``changes_routes`` if the one that has it differs from the target in its labels for proxies."""
+    ``changes_routes`` if the one that has it differs from the target in its labels for proxies.
+
+    A client that takes no detours is led to the ``successor`` instead, or nowhere if that is "".
+    """
 
     service: str
+    successor: str
     is_vacant: bool
     changes_routes: bool
 
@@ -228,6 +234,8 @@ def _parse_lease(saved: Any) -> Lease:
     )
     if "member" in saved:
         lease["member"] = int(saved["member"])
+    if saved.get("has_fellows"):
+        lease["has_fellows"] = True
     return lease
 
 
@@ -259,8 +267,9 @@ def compose_tables(
             for address, wanted in translations.get(name, {}).items():
                 if "audience" in wanted and client["container"] not in wanted["audience"]:
                     continue
-                if wanted["is_vacant"] or not _must_reach_occupant(client, project, wanted):
-                    table[address] = Target(address=wanted["address"], expires=wanted["expires"])
+                target = wanted["address"] if client["takes_detours"] else wanted["successor"]
+                if target and (wanted["is_vacant"] or not _must_reach_occupant(client, project, wanted)):
+                    table[address] = Target(address=target, expires=wanted["expires"])
     return tables
 
 

@@ -77,13 +77,13 @@ class Leases:
             else:
                 lease = None  # The network was replaced.
             if lease:
-                yield address, self._note_member(lease)
+                yield address, self._note_replica(lease)
 
     def find_member(self, found: Attached) -> int | None:
         """Return the number of the member that a container is; None if its service is in no set."""
         return find_member_number(self.placement, found.endpoint["service"], found.host)
 
-    def _note_member(self, lease: Lease) -> Lease:
+    def _note_replica(self, lease: Lease) -> Lease:
         """Return a lease that says whose it is. An idle one stays that of the member which has left it."""
         number = find_member_number(self.placement, lease["service"], lease["host"])
         noted = lease.copy()
@@ -91,6 +91,11 @@ class Leases:
             noted.pop("member", None)
         elif not (lease["is_idle"] and lease.get("member")):
             noted["member"] = number
+        hosts = self.placement["services"].get(lease["service"], [])
+        if lease["host"] in hosts and not lease["is_idle"]:
+            noted.pop("has_fellows", None)
+            if number is None and hosts[1:]:
+                noted["has_fellows"] = True
         # It must win over its copies, and still tell when the address was left.
         return lease if noted == lease else noted | {"changed": lease["changed"] + 0.001}
 
@@ -115,6 +120,8 @@ class Leases:
         )
         if former and "member" in former:
             lease["member"] = former["member"]
+        if former and "has_fellows" in former:
+            lease["has_fellows"] = former["has_fellows"]
         return lease if lease == former else self._stamp(lease)
 
     def _has_unrecorded_pin(self, owner: Attached) -> bool:
@@ -170,7 +177,7 @@ class Leases:
             is_idle=False,
             changed=former["changed"] if former else 0,
         )
-        self.leases[address] = self._note_member(self._stamp(lease))
+        self.leases[address] = self._note_replica(self._stamp(lease))
         pinned = claimant.endpoint | {"address": address, "address6": address6, "is_asked": True}
         self.members[self.members.index(claimant)] = Attached(claimant.host, pinned)
         for key, other in self.leases.items():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from itertools import cycle
+from typing import Final
 
 from overweave.agent.model.addresses import Pin, Translation
 from overweave.agent.model.members import has_members
@@ -12,7 +12,10 @@ from overweave.network.planning.address_pools import can_choose
 
 from .fleet import Attached
 from .leases import Leases
+from .targets import Choice, Targets, get_pin, is_serving
 from .watchers import list_ordinary_clients
+
+FAMILIES: Final = ("address", "address6")
 
 
 def translate_addresses(leases: Leases, *, hides: bool) -> dict[str, Translation]:
@@ -32,23 +35,21 @@ def translate_addresses(leases: Leases, *, hides: bool) -> dict[str, Translation
         if has_members(leases.placement, service):
             translations |= _translate_for_members(leases, service, own)
             continue
-        resting = {found.endpoint["address"]: found for found in own if not _is_serving(found)}
-        serving = [found for found in own if found.endpoint["address"] not in resting]
-        targets = _choose_targets(leases, service, serving, own)
+        resting = {found.endpoint["address"]: found for found in own if not is_serving(found)}
+        targets = Targets(leases, service, own)
         # The latest first: a client that remembers two replicas gets two others.
         idle = sorted(_iter_idle(leases, service), key=lambda pin: -leases.leases[pin["address"]]["changed"])
-        for pin, target in zip(idle, cycle(targets)):
+        for pin in idle:
+            choice = targets.choose_for_idle(pin["address"])
             is_vacant = pin["address"] not in leases.occupants
             # One that Docker has chosen can get its holder only when its container has gone.
             expires = (
                 not is_vacant and not leases.leases[pin["address"]]["is_pin"] and _is_leaving(leases, pin)
             )
-            translations |= _translate(pin, target, service, routes, is_vacant=is_vacant, expires=expires)
-        hidden = [found for found in resting.values() if serving and (hides or found.endpoint["is_hidden"])]
-        for found, target in zip(hidden, cycle(targets)):
-            translations |= _translate(
-                _get_pin(found), target, service, routes, is_vacant=False, expires=True
-            )
+            translations |= _translate(pin, choice, service, routes, is_vacant=is_vacant, expires=expires)
+        for found in (found for found in resting.values() if hides or found.endpoint["is_hidden"]):
+            choice = targets.choose_for_hidden(found)
+            translations |= _translate(get_pin(found), choice, service, routes, is_vacant=False, expires=True)
     return translations
 
 
@@ -58,42 +59,21 @@ def _translate_for_members(leases: Leases, service: str, own: list[Attached]) ->
     for pin in _iter_idle(leases, service):
         if pin["address"] in leases.occupants or not (member := leases.leases[pin["address"]]["member"]):
             continue
-        targets = [_get_pin(found) for found in own if leases.find_member(found) == member] or [
+        targets = [get_pin(found) for found in own if leases.find_member(found) == member] or [
             Pin(address=address, address6=lease["address6"])
             for address, lease in leases.leases.items()
             if (lease["service"], lease.get("member")) == (service, member) and not lease["is_idle"]
         ]
         # Among the replicas on one host, nothing tells which had the address.
         if len(targets) == 1:
-            translations |= _translate(pin, targets[0], service, {}, is_vacant=True, expires=False)
+            choice = Choice(targets[0], targets[0])
+            translations |= _translate(pin, choice, service, {}, is_vacant=True, expires=False)
     audience = list_ordinary_clients(leases, service) if translations else []
     return {address: wanted | {"audience": audience} for address, wanted in translations.items()}
 
 
 def _is_leaving(leases: Leases, pin: Pin) -> bool:
     return any(found.endpoint["is_hidden"] for found in leases.occupants[pin["address"]])
-
-
-def _is_serving(found: Attached) -> bool:
-    return found.endpoint["is_ready"] and not found.endpoint["is_hidden"]
-
-
-def _get_pin(found: Attached) -> Pin:
-    return Pin(address=found.endpoint["address"], address6=found.endpoint["address6"])
-
-
-def _choose_targets(leases: Leases, service: str, serving: list[Attached], own: list[Attached]) -> list[Pin]:
-    """Return the best addresses of a service. If nothing serves, clients wait for what is to come."""
-    hosts = leases.placement["services"].get(service, ())
-    running = [found for found in own if found.endpoint["is_client"]]
-    for group in (serving, running, own):
-        if best := [found for found in group if found.host in hosts] or group:
-            return sorted(map(_get_pin, best), key=lambda pin: pin["address"])
-    return [
-        Pin(address=address, address6=lease["address6"])
-        for address, lease in leases.leases.items()
-        if lease["service"] == service and not lease["is_idle"]
-    ]
 
 
 def _iter_idle(leases: Leases, service: str) -> Iterator[Pin]:
@@ -114,16 +94,21 @@ def list_strangers(leases: Leases, address: str) -> list[Attached]:
 
 
 def _translate(
-    source: Pin, target: Pin, service: str, routes: Mapping[str, str], *, is_vacant: bool, expires: bool
+    source: Pin, choice: Choice, service: str, routes: Mapping[str, str], *, is_vacant: bool, expires: bool
 ) -> dict[str, Translation]:
+    target, successor = (pin or Pin(address="", address6="") for pin in choice)
     changes_routes = routes.get(source["address"]) != routes.get(target["address"])
-    pairs = (source["address"], target["address"]), (source["address6"], target["address6"])
     return {
-        old: Translation(
-            address=new, expires=expires, service=service, is_vacant=is_vacant, changes_routes=changes_routes
+        source[family]: Translation(
+            address=target[family],
+            successor=successor[family],
+            expires=expires,
+            service=service,
+            is_vacant=is_vacant,
+            changes_routes=changes_routes,
         )
-        for old, new in pairs
-        if old and new and old != new
+        for family in FAMILIES
+        if source[family] and target[family] not in ("", source[family])
     }
 
 

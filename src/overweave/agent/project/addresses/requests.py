@@ -224,22 +224,24 @@ def write_addresses(
         remove_book(project.name)
     known, containers = list_fleet_networks(project), _Containers(project)
     described = {name: containers.describe_network(known[name], {}) for name in networks if name in known}
+    endpoints = {e["container"]: e for network in described.values() for e in network["endpoints"]}
     for key, table in compose_tables(project.name, translations, described).items():
-        _write_table(containers, key, project.name, table, seconds, list_member_addresses(book))
+        _write_table(containers, endpoints[key], project.name, table, seconds, list_member_addresses(book))
 
 
 def _write_table(
     containers: _Containers,
-    container_id: str,
+    client: Endpoint,
     project: str,
     table: Mapping[str, Target],
     seconds: float,
     of_members: Collection[str],
 ) -> None:
+    container_id = client["container"]
     try:
         with containers.enter(container_id):
             former = read_translations().get(project, {})
-            write_translations(project, table, seconds)
+            write_translations(project, table, seconds, calls_back=not client["takes_detours"])
             _cut_connections({a for a in former if a in of_members and former[a] != table.get(a)})
             _mend_detours(former)
     except OSError as e:
