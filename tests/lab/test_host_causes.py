@@ -1,0 +1,61 @@
+"""The causes that lie in a host's own settings, or in a network's past."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from tests.lab.marks import CURRENT
+from tests.lab.remedies import list_errors
+from tests.lab.swarms import create_swarm_bed
+
+from overweave.lab.waiting import wait_for
+
+pytestmark = pytest.mark.lab
+
+
+@pytest.fixture
+def routed(tmp_path):
+    with create_swarm_bed(CURRENT, tmp_path, hosts=2) as bed:
+        bed.write(bed.inventory.name, bed.wanted() | {"backend": "routed"})
+        yield bed
+
+
+def check(bed):
+    return json.loads(bed.fab("check", "--json", "-", seconds=600).out)
+
+
+def test_check_names_a_replaced_subnet_a_closed_input_and_another_storage_driver(routed):
+    bed, run = routed, "docker run -d --restart always --stop-signal KILL --network overweave"
+    bed.fab("deploy-overlay", "--yes", seconds=600).ok()
+    bed.do("host1", f"{run} --name web -p 8080:80 {bed.image} httpd -f -h /etc")
+    old = bed.do("host1", "docker inspect -f '{{.NetworkSettings.Networks.overweave.IPAddress}}' web").strip()
+    calls = f"while sleep 0.5; do timeout 1 wget -qO- {old}/hostname; done"
+    bed.do("host2", f"{run} --name client {bed.image} sh -c '{calls}'")
+    wanted = bed.wanted()
+    wanted["network"] = wanted.get("network", {}) | {"subnet": "10.77.0.0/16"}
+    bed.write(bed.inventory.name, wanted)
+    bed.fab("deploy-overlay", "--replace-network", "--yes", seconds=600).ok()
+    assert [found["seen"] for found in list_errors(check(bed))] == [
+        f"client keeps calling {old}:80, which no container has"
+    ]
+    bed.do("host2", "docker rm -f client")
+
+    bed.write(bed.inventory.name, wanted | {"check": {"egress": f"{bed.hosts[0].address}:8080"}})
+    passing = ("-i lo", "-i eth0", "-m conntrack --ctstate ESTABLISHED")
+    bed.do("host1", "".join(f"iptables -A INPUT {rule} -j ACCEPT; " for rule in passing))
+    bed.do("host1", "iptables -P INPUT DROP")
+    closed = bed.fab("check", seconds=600)
+    print(closed.out)
+    assert "cause: unknown" not in " ".join(closed.out.split())
+    assert "policy" in closed.out.partition("cause")[2]
+    bed.do("host1", "iptables -P INPUT ACCEPT; iptables -F INPUT")
+    bed.write(bed.inventory.name, wanted)
+
+    former = bed.do("host1", "docker info -f '{{.Driver}}'").strip()
+    switch = """echo '{"storage-driver": "%s"}' > /etc/docker/daemon.json; systemctl restart docker"""
+    bed.do("host1", switch % "vfs")
+    first = list_errors(check(bed))[0]
+    assert (first["check"], f'`"storage-driver": "{former}"`' in first["fix"]) == ("engine.hidden", True)
+    bed.do("host1", switch % former)
+    wait_for(lambda: check(bed)["healthy"], 180, "a healthy fleet")
