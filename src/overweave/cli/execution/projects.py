@@ -29,8 +29,8 @@ PROJECT_HELP = {
     "env-file": "read the project's variables from this file, in place of .env; repeat the option for more",
 }
 UPDATE_HELP = {
-    "timeout": "how many seconds a health check or a job may take (default: 600), and a site to answer "
-    "again (default: 120)",
+    "timeout": "how many seconds a health check, a job or a release's site may take (default: 600), and a "
+    "site after any other change (default: 120)",
     "drain": "how many seconds an old container has for its requests once the new one serves (default: 5)",
     "watch-for": "how long each new container must stay well, as in 30 or 2m, in place of the `monitor` in "
     "its `update_config`; 0 takes no second look",
