@@ -121,7 +121,7 @@ def redis(tmp_path):
 
 @pytest.mark.parametrize("backend", ["swarm", "routed"])
 def test_sentinels_count_three_after_an_update_and_a_drain_and_the_next_fail_over_settles(redis, backend):
-    bed, entry = redis.bed, {"file": str(redis.folder), "members": ["sentinel"]}
+    bed, entry = redis.bed, {"file": str(redis.folder), "members": ["sentinel", ["master", "replica"]]}
     redis.write({"compose.yaml": FILES.replace("IDENTITY", IDENTITY[backend])})
     bed.write(bed.inventory.name, bed.wanted() | {"backend": backend, "compose": [entry]})
     redis.release(
