@@ -28,6 +28,8 @@ BYSTANDERS = re.compile(
     r"|s6-.*|runsv(dir)?"
     # What waits, logs, and renews their settings and certificates.
     r"|sleep|cat|tail|tee|crond?|r?syslogd|svlogd|rotatelogs|logrotate|inotifywait|docker-gen|certbot"
+    # BusyBox leaves its watchdog to the first process, also from a health check.
+    r"|timeout"
     # Varnish's own.
     r"|cache-main|varnish(log|ncsa)"
 )
