@@ -33,7 +33,7 @@ REASONS = {
     "Such a fleet can have no further network.": """
         bgp_checks.check_bgp_preconditions preflight._check_direct_mode""",
     "The main network stands for the whole fleet.": """
-        preflight.check_hosts expectations.__init__ placements.add_cut_off_losses
+        preflight.check_hosts expectations.__init__ placements._list_cut_off
         encryption.check_public_traffic_encrypted plans._is_shared""",
 }
 
