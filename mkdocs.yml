@@ -28,12 +28,18 @@ nav:
       - images.md
   - Release and go back: releases.md
   - Addresses belong to services: addresses.md
-  - In production: production.md
+  - In production:
+      - production.md
+      - ci.md
+      - alerts.md
+      - backups.md
   - Data: data.md
   - Survive the loss of a host: survive.md
   - Members of a cluster: members.md
   - Hosts:
       - hosts.md
+      - patch.md
+      - fail-over.md
       - playbooks.md
       - upgrading.md
       - on-the-hosts.md
@@ -68,6 +74,12 @@ nav:
       - reference/tasks.md
       - reference/inventory.md
       - reference/reports.md
+      - reference/projects.md
+      - reference/releases.md
+      - reference/data.md
+      - reference/hosts.md
+      - reference/addresses.md
+      - reference/health.md
       - reference/measurements.md
   - Contribute:
       - contributing/architecture.md

@@ -1,6 +1,6 @@
-"""The page "In production", with the real Traefik, PostgreSQL, restic and systemd.
+"""The production pages, with the real Traefik, PostgreSQL, restic and systemd.
 
-host4 is the page's admin machine. It also runs Pebble as the certificate authority, and takes the heartbeats.
+host4 is the pages' admin machine. It also runs Pebble as the certificate authority, and takes the heartbeats.
 """
 
 from __future__ import annotations
@@ -32,7 +32,9 @@ from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
-PAGE = (CHECKOUT / "docs/production.md").read_text()
+PAGE = "".join(
+    (CHECKOUT / f"docs/{name}.md").read_text() for name in ("production", "ci", "alerts", "backups")
+)
 SECTIONS = {text.partition("\n")[0]: text for text in re.split(r"(?m)^##+ ", PAGE)}
 FILES = {path: text for text, path in re.findall(r"(?ms)^```\w+\n(# (\S+)\n.*?)^```$", PAGE)}
 CLONE = "/opt/shop"

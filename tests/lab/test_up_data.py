@@ -22,7 +22,7 @@ from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
-PAGE = (CHECKOUT / "docs/hosts.md").read_text()
+PAGE = (CHECKOUT / "docs/fail-over.md").read_text()
 IMAGE, PGDATA = "postgres:17-alpine", "/var/lib/postgresql/data"
 ENTRY = f"""\
 mkdir -p /var/run/postgresql; chown -R nobody {PGDATA} /var/run/postgresql; chmod 700 {PGDATA}
@@ -101,7 +101,7 @@ def test_backup_is_restored_onto_another_host_as_the_manual_says(hosts, create_p
     refused = shop.up(*shop.place(db=23))
     assert (refused.status, "would serve a separate copy" in refused.said) == (4, True)
 
-    section = PAGE.partition("### Without a dump")[2].partition("\n#")[0]
+    section = PAGE.partition("## Without a dump")[2].partition("\n#")[0]
     backup, unpack, up = re.findall(r"(?m)^    (.*)", section)
     if not names_lost_host:
         up = up.replace(",db1 --skip-unreachable", "")

@@ -17,7 +17,7 @@ from overweave.projects.data.rules import ACTIONS, ANSWERS, Answer, Situation
 from overweave.projects.planning.intent import Cause
 from overweave.projects.reading.read import Reading
 
-PAGE = (Path(__file__).parents[3] / "docs/data.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/reference/data.md").read_text()
 
 
 def read_table(corner):

@@ -1,4 +1,4 @@
-"""Decides the mode, the owner and the group of a file that a host has already. docs/up.md has the rule.
+"""Decides the mode, the owner and the group of a file that a host has already.
 
 Checkouts of one commit differ in their owners and in what their umasks allow, and that is no change. Nor
 is anything taken from a container that has set it.

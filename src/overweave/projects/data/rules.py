@@ -1,4 +1,4 @@
-"""The decision about data, as two tables. docs/data.md has the same two, and a test compares them. Pure.
+"""The decision about data, as two tables. A test compares them with docs/reference/data.md. Pure.
 
 A service needs an answer from the user in each situation of `ANSWERS` but the first. The answer, and what
 lies on each host that lacks a valid copy, then give an action by `ACTIONS`. Without one, the run is refused.

@@ -1,4 +1,4 @@
-"""Decides what happens to each shipped file. docs/data.md has the same table.
+"""Decides what happens to each shipped file. docs/reference/data.md has the rule.
 
 Containers may have put links below a scope, so no link is followed there.
 """
