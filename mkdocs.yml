@@ -18,32 +18,30 @@ nav:
   - Start:
       - start.md
       - tutorial.md
-      - take-over.md
       - up.md
-      - projects.md
+      - take-over.md
+      - on-the-hosts.md
       - logins.md
-      - proxy.md
-  - Change:
+  - Release:
       - change.md
+      - releases.md
       - images.md
-  - Release and go back: releases.md
-  - Addresses belong to services: addresses.md
-  - In production:
-      - production.md
+      - projects.md
       - ci.md
+  - Production:
+      - production.md
+      - proxy.md
       - alerts.md
       - backups.md
-  - Data: data.md
-  - Survive the loss of a host: survive.md
-  - Members of a cluster: members.md
-  - Hosts:
+      - members.md
+      - survive.md
+  - Data and hosts:
+      - data.md
       - hosts.md
       - patch.md
       - fail-over.md
-      - playbooks.md
       - upgrading.md
-      - on-the-hosts.md
-  - Go back to plain Compose: leave.md
+      - leave.md
   - Check and fix:
       - check.md
       - health.md
@@ -51,11 +49,6 @@ nav:
       - monitoring.md
       - troubleshooting.md
       - trace.md
-  - Understand:
-      - concepts.md
-      - security.md
-      - compare.md
-      - scenarios/README.md
   - Networks:
       - containers.md
       - compose.md
@@ -66,20 +59,38 @@ nav:
       - tunnel.md
       - policy.md
       - bgp.md
-  - Consul:
       - cluster-store/README.md
       - cluster-store/store.md
       - cluster-store/backup.md
+      - cluster-store/migrate.md
+  - Understand:
+      - concepts.md
+      - addresses.md
+      - security.md
+      - compare.md
+      - scenarios/README.md
   - Reference:
       - reference/tasks.md
+      - playbooks.md
       - reference/inventory.md
+      - reference/host-lists.md
       - reference/reports.md
       - reference/projects.md
+      - reference/compose-habits.md
       - reference/releases.md
       - reference/data.md
       - reference/hosts.md
       - reference/addresses.md
       - reference/health.md
+      - reference/checks.md
+      - reference/metrics.md
+      - reference/networking.md
+      - reference/differences.md
+      - reference/policy.md
+      - reference/host-changes.md
+      - reference/security.md
+      - reference/cluster-store.md
+      - reference/advisories.md
       - reference/measurements.md
   - Contribute:
       - contributing/architecture.md

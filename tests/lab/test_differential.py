@@ -1,5 +1,6 @@
-"""A network across hosts behaves like a user-defined bridge on one host, except as docs/containers.md says.
+"""A network across hosts behaves like a user-defined bridge on one host.
 
+docs/reference/differences.md lists the exceptions.
 All scenarios run once on a bridge, which supplies the expected values, and once on each backend.
 """
 

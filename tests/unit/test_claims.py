@@ -11,20 +11,19 @@ ROOT = Path(__file__).parents[2]
 EMERGENCIES = "emergencies rollback_drain_and_fail_over_keep_one_database_with_all_its_rows"
 TAKE_OVER = "take_over page_takes_over_a_project_goes_back_and_moves_its_database[short]"
 STOCK_NGINX = "addresses stock_nginx_loses_no_request_in_updates_and_reaches_no_other_service[swarm]"
+SWARM = "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]"
+CONSUL = "deploy consul_overlay_deploys_idempotently_and_redeploys_after_destroy"
+TUTORIAL = "compose tutorial_runs_as_written"
 CLAIMS = {
-    "tests it between every two hosts": (
-        "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]"
-    ),
-    "reach each other by name": (
-        "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]"
-    ),
+    "tests it between every two hosts": SWARM,
+    "reach each other by name": SWARM,
     "changed one at a time": (
         "member_turns cluster_keeps_its_quorum_in_an_update_a_bad_release_and_a_rollback[swarm]"
     ),
-    "An unchanged Compose file": "compose tutorial_runs_as_written",
+    "An unchanged Compose file": TUTORIAL,
     "root or sudo on the hosts": "audit deployment_is_recorded_in_audit_log_of_each_host[docker28]",
     "with the same tasks": "commands task_list_is_complete_and_starts_with_main_tasks[overweave]",
-    "names what would break, and the fix": (
+    "finds what would break": (
         "preflight_hosts preflight_reports_single_fault_and_printed_firewall_fix_works"
         "[docker28-a table of nftables]"
     ),
@@ -37,14 +36,8 @@ CLAIMS = {
     "follows a packet to the hop that drops it": (
         "root_cause all_diagnostic_commands_blame_the_firewall_rule_that_drops_vxlan[docker28]"
     ),
-    "can repeat all that for Prometheus": (
+    "can repeat that for Prometheus": (
         "monitor monitor_service_stays_correct_through_install_host_changes_repair_and_removal[docker28]"
-    ),
-    "`overweave watch`": "watch watch_shows_failure_and_recovery_in_terminal_and_in_history[docker28]",
-    "shows who talks to whom": "compose tutorial_runs_as_written",
-    "only those connections": "compose tutorial_runs_as_written",
-    "brings a container's port to your own machine": (
-        "forward forward_follows_alias_to_container_on_another_host[docker28]"
     ),
     "On bare hosts, add `--install-docker": (
         "first_use first_page_takes_bare_hosts_to_an_application_in_two_commands"
@@ -53,44 +46,39 @@ CLAIMS = {
         "open_firewall firewall_opens_only_for_fleet_hosts_and_destroy_restores_rules[docker28]"
     ),
     "without downtime if it has a health check": STOCK_NGINX,
-    "starts a healthy new container before it stops the old one": STOCK_NGINX,
-    "[a crash loop, a sick service,": "up project_starts_in_order_and_updates_only_what_changed[26-swarm]",
-    "[undoes a release]": STOCK_NGINX,
+    "undoes a release that fails": STOCK_NGINX,
     "returns to the one before": STOCK_NGINX,
-    "[A stock nginx keeps working]": STOCK_NGINX,
-    "or the run fails": STOCK_NGINX,
-    "[takes it over]": TAKE_OVER,
-    "destroys nothing that it did not write": TAKE_OVER,
-    "starts no service without": EMERGENCIES,
-    "shows where the data is": EMERGENCIES,
-    "[empties a host]": EMERGENCIES,
+    "takes over a running project with its data": TAKE_OVER,
+    "starts no service without its data": EMERGENCIES,
+    "empties a host": EMERGENCIES,
     "A failed deployment of a network rolls back": (
         "take_back failure_in_last_step_rolls_back_and_restores_user_containers[docker28]"
     ),
     "even after Ctrl-C": "interrupt deploy_succeeds_after_earlier_deploy_was_interrupted[docker28]",
     "or a power loss": "take_back new_swarm_is_rolled_back_after_host_power_loss[docker28]",
-    "leaves the hosts as they were": "world deploy_and_destroy_preserve_user_workloads_and_data[28]",
     "`--encrypt` puts it": "tunnel encrypted_overlay_survives_reboot_and_is_fully_removed[docker28]",
-    "also behind NAT": "routed_life encrypted_routed_network_crosses_nat_and_fails_closed",
-    "also while containers run": (
-        "tunnel_move app_loses_no_writes_while_wireguard_is_enabled_rekeyed_and_disabled[docker28]"
-    ),
-    "no engine restarts": "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]",
-    "engines restart once": "deploy consul_overlay_deploys_idempotently_and_redeploys_after_destroy",
-    "[the whole Consul deployment]": (
-        "deploy consul_overlay_deploys_idempotently_and_redeploys_after_destroy"
-    ),
-    "adds `--cluster-store` to `docker.service`": (
-        "deploy consul_overlay_deploys_idempotently_and_redeploys_after_destroy"
-    ),
-    "Compose and": "engines overlay_across_four_engine_versions_supports_kamal_and_compose",
-    "and Kamal": "engines overlay_across_four_engine_versions_supports_kamal_and_compose",
+    "no engine restarts": SWARM,
+    "engines restart once": CONSUL,
+    "[starts Consul]": CONSUL,
+    "adds `--cluster-store` to `docker.service`": CONSUL,
 }
 """Words of the README, and their test: its file in tests/lab, and its name."""
 RETURNING_HOST = (
     "returning_host released_projects_are_taken_over_and_a_returning_host_reaches_no_other_project[removed]"
 )
 PROMISES = {
+    "`watch` shows a failure": (
+        "watch watch_shows_failure_and_recovery_in_terminal_and_in_history[docker28]",
+    ),
+    "`forward` reaches a container": (
+        "forward forward_follows_alias_to_container_on_another_host[docker28]",
+    ),
+    "plain Compose and Kamal can use the network": (
+        "engines overlay_across_four_engine_versions_supports_kamal_and_compose",
+    ),
+    "the tunnel can be turned on while containers run": (
+        "tunnel_move app_loses_no_writes_while_wireguard_is_enabled_rekeyed_and_disabled[docker28]",
+    ),
     "encryption fails closed": (
         "tunnel_guard vxlan_escapes_tunnel_in_cleartext_only_without_leak_protection_rules[later]",
         "tunnel_guard docker_starts_only_after_tunnel_leak_protection_rules_are_loaded[later]",
@@ -134,6 +122,7 @@ PROMISES = {
         "routed_life failed_deploy_and_add_host_roll_back_on_all_hosts",
     ),
     "other people's packages, services and data stay": (
+        "world deploy_and_destroy_preserve_user_workloads_and_data[28]",
         "packages removal_keeps_packages_installed_concurrently_by_others",
         "other_swarms deploy_works_on_existing_swarm_and_destroy_leaves_that_swarm_unchanged"
         "[services_without_tasks]",

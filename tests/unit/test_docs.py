@@ -106,10 +106,10 @@ def test_task_reference_includes_help_of_every_option():
     assert missing == []
 
 
-def test_only_fabfile_guide_and_consul_deployment_use_fab_as_command_name():
+def test_only_first_page_fabfile_guide_and_consul_deployment_use_fab_as_command_name():
     pages = [*(ROOT / "docs").rglob("*.md"), ROOT / "vagrant/README.md"]
     found = {str(page.relative_to(ROOT)) for page in pages if re.search(r"\bfab\s+[a-z]", page.read_text())}
-    assert found == {"docs/contributing/extend.md", "docs/cluster-store/README.md"}
+    assert found == {"docs/start.md", "docs/contributing/extend.md", "docs/cluster-store/README.md"}
 
 
 def test_every_task_docstring_has_example_invoking_that_task():

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGES = ("README.md", "docs/troubleshooting.md")
+PAGES = ("docs/on-the-hosts.md", "docs/troubleshooting.md")
 FINDING_LINE = re.compile(r"^ *(?:(?:ERROR|WARNING|NOTE) +[\w ]+?: |cause: [\w <>-]+: |why: |fix: )(.*)$")
 FIREWALL_RULE_LINE = re.compile(r"`.*`, table \w+ \(\w+\), drops ")
 MIN_LITERAL_LETTERS = 10

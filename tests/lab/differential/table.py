@@ -1,10 +1,10 @@
-"""Reads the table of differences in docs/containers.md."""
+"""Reads the table of differences in docs/reference/differences.md."""
 
 from __future__ import annotations
 
 from tests.lab.bed import CHECKOUT
 
-PAGE = CHECKOUT / "docs/containers.md"
+PAGE = CHECKOUT / "docs/reference/differences.md"
 HEADING = "## Differences from one host"
 BRIDGE = "one bridge"
 BACKENDS = ("routed", "swarm")

@@ -179,7 +179,7 @@ def test_metric_series_journal_lines_and_failures_are_bounded():
 
 
 def test_monitoring_docs_list_every_metric():
-    page = (Path(__file__).parents[4] / "docs/monitoring.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/reference/metrics.md").read_text()
     assert set(METRIC_HELP) <= set(re.findall(r"`overweave_(\w+)`", page))
 
 

@@ -189,7 +189,7 @@ def test_upgrade_lists_only_newly_applicable_advisories(now, to, told):
 
 
 def test_docs_page_lists_every_advisory():
-    page = (Path(__file__).parents[4] / "docs/upgrading.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/reference/advisories.md").read_text()
     lines = [
         line
         for line in read_bundled_script("checks/preflight/advisories.txt").splitlines()

@@ -88,7 +88,7 @@ def test_alert_rules_are_valid_tested_and_documented(rules):
     assert "SUCCESS" in run_promtool("check", "rules", "--lint-fatal", str(rules))
     names = set(re.findall(r"- alert: Overweave(\w+)", rules.read_text()))
     assert names == {name for _, firing in CASES.values() for name in firing.values() if name}
-    page = (Path(__file__).parents[4] / "docs/monitoring.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/reference/metrics.md").read_text()
     assert names == set(re.findall(r"`Overweave(\w+)`", page))
 
 
