@@ -55,4 +55,5 @@ class ControlPlane:
     obstacles: Sequence[Finding] = ()
     """The errors because of which a host's containers, once stopped, would not start again."""
     setup: str = ""
-    """Where it runs and how engines find it, if Docker does not bring it along; for a deployment's end."""
+    """Where it runs and how engines find it, if Docker does not bring it along; for a deployment's end.
+    Only `cli/` reads it, but backends of other packages may set it."""

@@ -109,7 +109,10 @@ def _describe_single_file(inner: Format, archive: str, unpack: str) -> Format:
 
 
 def judge_zip(content: Content, judge_inner: Judge) -> Format | None:
-    """Return the format of a zip archive; None for other content. Raises a `Flaw`."""
+    """Return the format of a zip archive; None for other content. Raises a `Flaw`.
+
+    `zipfile` can't read a stream, and takes a cut archive for whole if that holds another, such as a .docx.
+    """
     if not content.head.startswith((b"PK\x03\x04", b"PK\x05\x06")):
         return None
     tail = content.read_tail()

@@ -21,7 +21,7 @@ def judge_redis_file(content: Content) -> Format | None:
     """Return the format of a snapshot of Redis or Valkey; None for other content. Raises a `Flaw`."""
     if not MAGIC.match(content.head):
         return None
-    import anycrc
+    import anycrc  # a loop in Python is too slow for the CRC-64
 
     crc, checksum, tail = anycrc.Model("CRC64-REDIS"), 0, b""
     for chunk in content.iter_chunks():

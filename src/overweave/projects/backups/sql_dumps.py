@@ -1,5 +1,8 @@
 """Finds the end of a dump in SQL, and whether it has a table or a row. Each dump opens with lines that others
-close, so a file may hold several dumps, and further statements."""
+close, so a file may hold several dumps, and further statements.
+
+A table without rows counts as data, because a new application has just that.
+"""
 
 from __future__ import annotations
 

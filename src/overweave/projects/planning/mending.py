@@ -1,4 +1,8 @@
-"""Decides what a run does about the containers that are not what they should be. Pure."""
+"""Decides what a run does about the containers that are not what they should be. Pure.
+
+They are recreated. Connecting one again would drop its MAC address and links, and renaming a running one
+takes its names off an overlay.
+"""
 
 from __future__ import annotations
 

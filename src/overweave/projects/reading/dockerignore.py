@@ -2,6 +2,8 @@
 
 The builder applies .dockerignore again, so a file too many does no harm. Wherever Docker's builders could
 differ, or a pattern is strange, the file is kept.
+
+The Docker SDK's `PatternMatcher` would not do: unlike BuildKit, it ignores case and reads `[^a]` literally.
 """
 
 from __future__ import annotations
