@@ -96,7 +96,8 @@ def add_reconnections(
     if not moves:
         # A rollback does not bring the inventory's containers back to the old network, so they run until now.
         restarts.insert(0, Stage("stops", tuple(stops), guarded=True))
-    return _insert_moves(plan, successors, detached, needless, stops if moves else (), restarts)
+    late = _list_late_connections(plan, movers)
+    return _insert_moves(plan, successors, detached, needless, late, stops if moves else (), restarts)
 
 
 def _list_rejoining(plan: Plan) -> list[DetachContainer]:
@@ -113,32 +114,56 @@ def _list_rejoining(plan: Plan) -> list[DetachContainer]:
     ]
 
 
+def _list_late_connections(plan: Plan, movers: Sequence[Mover]) -> list[Step]:
+    """Return the inventory's connections that must wait for the anchors, because the container was created on
+    another network, and an overlay replaces that."""
+    new = {s.name for s in plan.steps if isinstance(s, CreateNetwork) and s.spec["Driver"] == OVERLAY}
+    modes = {mover.key: mover.container.mode for mover in movers}
+    return [
+        step
+        for step in plan.steps
+        if isinstance(step, ConnectContainer)
+        and modes.get((step.host, step.container)) in new - {step.network}
+    ]
+
+
 def _insert_moves(
     plan: Plan,
     successors: Mapping[Place, Mapping[str, Any]],
     detached: Mapping[Place, Sequence[DetachContainer]],
     needless: Mapping[Place, Sequence[Step]],
+    late: Sequence[Step],
     stops: Sequence[Step],
     restarts: Sequence[Stage],
 ) -> Plan:
-    """Return the plan with the steps of the moves around those of the networks."""
+    """Return the plan with the steps of the moves around those of the networks.
+
+    Docker connects a running container to no network while the host lacks the one that it was created on. So
+    a host reattaches after its last creation, and detaches before its first removal, for the rollback's sake.
+    """
 
     def plan_reattaching(places: Sequence[Place]) -> list[Step]:
         steps = (step for place in places for step in reversed(detached.get(place, [])))
         return [ReattachContainer(step.host, step.why, step) for step in steps]
 
-    def expand_step(step: Step) -> list[Step]:
-        if isinstance(step, RemoveNetwork):
-            place = step.host, step.name
-            return [*needless.get(place, []), *detached.get(place, []), step]
-        if isinstance(step, CreateNetwork) and step.spec["Driver"] != OVERLAY:
-            return [step, *plan_reattaching([(step.host, step.name)])]
-        return [step]
+    def expand_stage(stage: Stage) -> Stage:
+        removals = group_by_key((s.host, s) for s in stage.steps if isinstance(s, RemoveNetwork))
+        creations = group_by_key(
+            (s.host, s) for s in stage.steps if isinstance(s, CreateNetwork) and s.spec["Driver"] != OVERLAY
+        )
+        steps: list[Step] = []
+        for step in (step for step in stage.steps if step not in late):
+            if step.host in removals and step is removals[step.host][0]:
+                for place in ((step.host, removal.name) for removal in removals[step.host]):
+                    steps += (*needless.get(place, []), *detached.get(place, []))
+            steps.append(step)
+            if step.host in creations and step is creations[step.host][-1]:
+                steps += plan_reattaching([(step.host, creation.name) for creation in creations[step.host]])
+        # Those with fixed addresses must be back before the others.
+        is_ordered = any(isinstance(step, ReattachContainer) for step in steps)
+        return replace(stage, steps=tuple(steps), together=stage.together and not is_ordered)
 
-    stages = [
-        replace(stage, steps=tuple(substep for step in stage.steps for substep in expand_step(step)))
-        for stage in plan.stages
-    ]
+    stages = [*map(expand_stage, plan.stages)]
     # No stage of their own: an engine's restart may be put before this one, and its gate would commit them.
     first = _list_stages_with(stages, RemoveNetwork)[0]
     stages[first] = replace(stages[first], steps=(*stops, *stages[first].steps))
@@ -147,7 +172,7 @@ def _insert_moves(
     joining = plan_reattaching([place for place, spec in successors.items() if spec["Driver"] == OVERLAY])
     return make_plan(
         *stages[:ready],
-        Stage("moved containers", tuple(joining), guarded=True),
+        Stage("moved containers", (*late, *joining), guarded=True),
         *restarts,
         *stages[ready:],
     )
