@@ -7,14 +7,18 @@ stubs for systemctl and journalctl. Engines, stores and gossip are kept in memor
 
 from __future__ import annotations
 
+import atexit
+import functools
 import hashlib
 import io
 import json
+import os
 import shlex
 import shutil
 import socket
 import subprocess
 import tarfile
+import tempfile
 import threading
 from contextlib import contextmanager, nullcontext, suppress
 
@@ -59,6 +63,7 @@ PROGRAMS = [
     "tr",
     "tail",
     "flock",
+    "cp",
 ]
 SYSTEMCTL = """\
 #!/bin/sh
@@ -111,6 +116,17 @@ class FakeClock:
             raise Interrupted("interrupted")
 
 
+@functools.cache
+def _link_programs():
+    """Return a folder with links to `PROGRAMS`. It lies outside the hosts' folders, because a test that wrote
+    to such a link would overwrite the machine's own program."""
+    folder = tempfile.TemporaryDirectory(prefix="overweave-programs-")
+    atexit.register(folder.cleanup)
+    for program in PROGRAMS:
+        os.symlink(shutil.which(program), f"{folder.name}/{program}")
+    return folder
+
+
 class FakeHost:
     """A `Writer` backed by a folder. ``listens`` maps (address, port) to a stream factory."""
 
@@ -121,13 +137,14 @@ class FakeHost:
         self.listens = {}
         self.restarts = 0
         self.gone = False
-        programs = root / "bin"
-        programs.mkdir(parents=True)
-        for program in PROGRAMS:
-            (programs / program).symlink_to(shutil.which(program))
+        (root / "bin").mkdir(parents=True)
         for name, text in (("systemctl", SYSTEMCTL), ("journalctl", JOURNALCTL), ("docker", DOCKER)):
-            (programs / name).write_text(text)
-            (programs / name).chmod(0o755)
+            self.add_stub(name, text)
+
+    def add_stub(self, name, script):
+        """Give the host a program. It takes the place of a real one of that name."""
+        (stub := self.root / "bin" / name).write_text(script)
+        stub.chmod(0o755)
 
     def path(self, path):
         """Where a path of the host is on this machine."""
@@ -182,7 +199,8 @@ class FakeHost:
         return [str(self.path(w)) if i > 3 and w.startswith("/") else w for i, w in enumerate(command.words)]
 
     def _place(self):
-        return {"env": {"PATH": str(self.root / "bin"), "ROOT": str(self.root)}, "cwd": self.root}
+        path = f"{self.root}/bin:{_link_programs().name}"
+        return {"env": {"PATH": path, "ROOT": str(self.root)}, "cwd": self.root}
 
     def _run(self, command):
         self._connected()

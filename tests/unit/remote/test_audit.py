@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import stat
 import threading
 from datetime import UTC, datetime, timedelta, timezone
@@ -154,11 +155,8 @@ def test_concurrent_writers_lose_no_entries_during_rotation(place):
     # Of the work under the lock, stat is the first and tail the last.
     order = place.hosts["a"].root / "order"
     for program in ("stat", "tail"):
-        stub = place.hosts["a"].root / "bin" / program
-        real = stub.readlink()
-        stub.unlink()
-        stub.write_text(f'#!/bin/sh\necho {program} >> "$ROOT/order"\nexec {real} "$@"\n')
-        stub.chmod(0o755)
+        script = f'#!/bin/sh\necho {program} >> "$ROOT/order"\nexec {shutil.which(program)} "$@"\n'
+        place.hosts["a"].add_stub(program, script)
     threads = [threading.Thread(target=write, args=(name,)) for name in "pqr"]
     for thread in threads:
         thread.start()

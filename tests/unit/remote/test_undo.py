@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import stat
 import subprocess
 from datetime import UTC, datetime, timedelta
@@ -450,11 +449,7 @@ def test_rollback_removes_only_container_created_by_step(host, hours, removed):
 
 def test_rollback_needs_no_date_that_reads_the_time_of_a_file(host):
     """That of older uutils ignores `-r`, and prints the present time."""
-    date = host.root / "old-date"
-    date.write_text('#!/bin/sh\n[ "$1" != -r ] || shift 2\nexec /bin/date "$@"\n')
-    date.chmod(0o755)
-    # The host's `date` is a link to this machine's: replace the link, and never write through it.
-    date.replace(host.root / "bin" / "date")
+    host.add_stub("date", '#!/bin/sh\n[ "$1" != -r ] || shift 2\nexec /bin/date "$@"\n')
     (host.root / "bin" / "docker").write_text(DOCKER_CONTAINER_STUB)
     write_undo_record(host, RunContainer("h", "w", "app", {"Image": "x"}))
     created = datetime.now(UTC) - timedelta(minutes=1)
@@ -484,7 +479,7 @@ esac
 @pytest.mark.parametrize("there", [False, True])
 def test_rollback_recreates_removed_network_only_when_missing(host, there):
     (host.root / "bin" / "docker").write_text(DOCKER_NETWORK_STUB)
-    (host.root / "bin" / "sleep").symlink_to(shutil.which("true"))
+    host.add_stub("sleep", "#!/bin/sh\n")
     network = host.root / "networks" / "lan"
     network.parent.mkdir()
     if there:
@@ -529,9 +524,6 @@ NOT_IN_SWARM_ERROR = "This node is not part of a swarm"
     ],
 )
 def test_rollback_retries_swarm_leave_only_on_deadline_errors(host, answers, tries, left):
-    for program in ("date", "grep", "sed"):
-        (host.root / "bin" / program).unlink(missing_ok=True)
-        (host.root / "bin" / program).symlink_to(shutil.which(program))
     (host.root / "bin" / "docker").write_text(DOCKER_SWARM_STUB)
     (host.root / "answers").write_text("".join(f"{answer}\n" for answer in answers))
     write_undo_record(host, InitSwarm("h", "w", "10.0.0.1", 4789))

@@ -3,8 +3,6 @@ systemd."""
 
 from __future__ import annotations
 
-import shutil
-
 import pytest
 from tests.contract.fakes import FakeClock, FakeHost, FakeStore
 
@@ -72,7 +70,6 @@ class StubbedStoreHost:
         }.items():
             (programs / name).write_text(text)
             (programs / name).chmod(0o755)
-        (programs / "cp").symlink_to(shutil.which("cp"))
         (folder / "starts").write_text("0\n")
         self.unit, self.data, self.volume = (
             self.host.path(UNIT_FILE),
