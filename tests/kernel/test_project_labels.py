@@ -39,6 +39,17 @@ def test_folder_that_we_make_has_no_label_by_its_name(project_hosts, tmp_path):
     assert labels == [OF_SRV, SHARED_LABEL, b""]
 
 
+def test_copied_folder_has_no_label_by_its_name(tmp_path):
+    """As rsync and tar leave data that comes from a host without SELinux."""
+    of_tmp, of_run = (OF_SRV.replace(b"var_t", kind) for kind in (b"tmp_t", b"var_run_t"))
+    by_name = {"top/app/tmp": of_tmp, "top/app/tmp/cache": of_tmp, "top/run": of_run}
+    chosen = {"top/other": of_tmp, "top/run/other": of_tmp, "top/app/tmp/share": OF_SAMBA}
+    make_tree(tmp_path, {"top": OF_SRV, "top/app": OF_SRV, **by_name, **chosen})
+    share_tree(str(tmp_path / "top"))
+    labels = {name: read_label(tmp_path / name) for name in (*by_name, *chosen)}
+    assert labels == dict.fromkeys(by_name, SHARED_LABEL) | chosen
+
+
 def make_tree(top, labels):
     for name, label in labels.items():
         os.makedirs(top / name, exist_ok=True)

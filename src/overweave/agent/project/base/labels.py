@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import os
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 SELINUX_LABEL = "security.selinux"
 UNCHOSEN_TYPES = (b"var_t", b"default_t", b"unlabeled_t", b"container_var_lib_t")
 """What a file gets below /srv, on a new disk, and among Docker's own files. Any other was chosen."""
+TYPES_BY_NAME = {"tmp": b"tmp_t", "run": b"var_run_t"}
+"""What the policy gives to a new folder of such a name, and so to all that is made in it."""
 
 
 def has_selinux() -> bool:
@@ -34,8 +40,10 @@ def copy_label(source: str, target: str) -> None:
         write_label(target, label)
 
 
-def is_unchosen(path: str) -> bool:
-    return any(part in UNCHOSEN_TYPES for part in read_label(path).split(b":")[2:3])
+def is_unchosen(path: str, names: Iterable[str] = ()) -> bool:
+    """Return whether a file has a label by default, or by one of the ``names`` on the way to it."""
+    types = (*UNCHOSEN_TYPES, *map(TYPES_BY_NAME.get, names))
+    return any(part in types for part in read_label(path).split(b":")[2:3])
 
 
 def make_folder(path: str, mode: int = 0o777) -> None:

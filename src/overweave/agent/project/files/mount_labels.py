@@ -68,9 +68,11 @@ def share_tree(top: str) -> None:
     # The write only finds out whether the disk takes labels.
     if not is_unchosen(top) or not write_label(top, read_label(top)):
         return
-    for _, folders, files, parent in os.fwalk(top) if os.path.isdir(top) else ():
-        for path in (f"/proc/self/fd/{parent}/{name}" for name in (*folders, *files)):
-            if is_unchosen(path):
+    for folder, folders, files, parent in os.fwalk(top) if os.path.isdir(top) else ():
+        # rsync and tar make folders, too, and the policy types some by their names.
+        outer = folder[len(top) :].split("/")
+        for name in (*folders, *files):
+            if is_unchosen(path := f"/proc/self/fd/{parent}/{name}", (*outer, name)):
                 write_label(path, SHARED_LABEL)
     # Last, so that the next start completes what is cut off.
     write_label(top, SHARED_LABEL)
