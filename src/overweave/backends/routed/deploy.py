@@ -271,6 +271,14 @@ def _plan_host_steps(plan: RoutedPlanner, name: str) -> Iterator[Step]:
         yield CreateNetwork(name, "it is the host's slice of the network", fleet.network.name, spec)
 
 
+def _plan_anchors(plan: RoutedPlanner) -> Iterator[Step]:
+    """Yield the steps that give each host its anchor. Only those whose network is replaced lose theirs."""
+    replaced = {step.host for step in plan.removals}
+    for is_gone in (False, True):
+        steps = anchor.plan_anchors(plan.facts, already_removed=is_gone, network_recreated=False)
+        yield from (step for step in steps if (step.host in replaced) is is_gone)
+
+
 def plan_deployment(facts: FleetFacts) -> Plan:
     """Plan the deployment of a routed network. If engines are down, plan only to start them."""
     plan = RoutedPlanner(facts)
@@ -278,8 +286,7 @@ def plan_deployment(facts: FleetFacts) -> Plan:
         repairs = (step for name in facts.fleet.names for step in _repair_policy_gate(plan, name))
         return make_plan(Stage("agents", tuple(repairs)), *engine_starts.stages)
     steps = [step for name in facts.fleet.names for step in _plan_host_steps(plan, name)]
-    anchors = anchor.plan_anchors(facts, already_removed=plan.anchors_are_gone, network_recreated=False)
-    stages = [*planner.remove_old_network(plan), Stage("slices", (*steps, *anchors))]
+    stages = [*planner.remove_old_network(plan), Stage("slices", (*steps, *_plan_anchors(plan)))]
     if uses_bgp(facts):
         from .bgp import add_bgp_stages
 

@@ -111,7 +111,9 @@ def remove_old_network(planner: Planner) -> Iterator[Stage]:
         # The containers of a routed network move to its successor, and its holders with them.
         moves = all(network.scope == "local" for network in planner.existing_networks().values())
         removals = remove_anchors(planner.facts, "its network is replaced", keeps_holders=moves)
-        yield Stage("old anchors", tuple(removals))
+        # Each host has a routed network of its own, and perhaps only one that was away differs.
+        hosts = {step.host for step in planner.removals} if moves else planner.facts.hosts.keys()
+        yield Stage("old anchors", tuple(step for step in removals if step.host in hosts))
         yield Stage("old network", tuple(planner.removals))
 
 

@@ -11,13 +11,20 @@ from tests.golden.site import Site, inventory_of
 from overweave.agent.model.routed_bgp import BgpConfig, Router
 from overweave.agent.model.routed_config import parse_routed_config
 from overweave.backends.routed import preflight
-from overweave.backends.routed.deploy import RoutedPlanner, render_agent_files, resolve_routed_settings
+from overweave.backends.routed.deploy import (
+    RoutedPlanner,
+    plan_deployment,
+    render_agent_files,
+    resolve_routed_settings,
+)
 from overweave.backends.routed.facts.bgp import BgpFacts
 from overweave.backends.routed.facts.routed import CONFIG, LEDGER, RoutedFacts
 from overweave.backends.routed.network import build_network_spec
 from overweave.backends.routed.removal import _plan_member_removal
 from overweave.backends.routed.slices import choose_slice_length
-from overweave.remote.facts.docker.engine import NetworkFact
+from overweave.network.planning.anchor import build_anchor_spec, make_anchor_name
+from overweave.remote.facts.docker.engine import Container, NetworkFact
+from overweave.remote.steps import RemoveContainer, RunContainer
 
 SITE = Site(inventory_of(6)).facts()
 
@@ -156,7 +163,12 @@ def test_host_that_has_missed_a_smaller_mtu_gets_it(away):
         network = NetworkFact(
             name, spec["Name"], "bridge", "local", subnets, spec["Options"], labels=spec["Labels"]
         )
-        hosts[name] = replace(host, engine=replace(host.engine, networks=(network,)))
+        labels = build_anchor_spec(facts.fleet, host)["Labels"]
+        anchor = Container(make_anchor_name(facts.fleet, name), "busybox", True, labels, (spec["Name"],))
+        hosts[name] = replace(host, engine=replace(host.engine, networks=(network,), containers=(anchor,)))
     plan = RoutedPlanner(replace(facts, hosts=hosts))
     assert [(step.host, step.why) for step in plan.removals] == [(away, "MTU 1450, wanted 1350")]
     assert plan.shared.mtu == 1350
+    # `add-host` refuses a plan that touches the anchors of other hosts.
+    steps = (s for s in plan_deployment(plan.facts).steps if isinstance(s, RemoveContainer | RunContainer))
+    assert [(step.host, type(step)) for step in steps] == [(away, RemoveContainer), (away, RunContainer)]
