@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import itertools
 import json
 import os
 import stat
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 
 MAX_FILES, MAX_SECONDS = 1_000_000, 60
 """The limits of one service's census."""
+MAX_FOLDER_ENTRIES = 200_000
+"""A folder is read as a whole, and takes up to 1 KB of memory for each entry."""
 ENTRY_POINT_SECONDS, MAX_DIGESTED_FILE, MAX_DIGESTED_BYTES = 60, 1 << 20, 64 << 20
 """Entry points write the same files anew at each start. So the small files that were written so soon after
 the last one are compared by their content."""
@@ -160,7 +163,7 @@ class Census:
     def _read_folder(self, folder: Folder) -> Folder:
         own, files, folders = os.lstat(folder.path), {}, []
         self._count_entry()
-        for name in os.listdir(folder.path) if stat.S_ISDIR(own.st_mode) else [""]:
+        for name in _list_names(folder.path) if stat.S_ISDIR(own.st_mode) else [""]:
             with contextlib.suppress(FileNotFoundError):
                 info = os.lstat(path := folder.locate(name))
                 if stat.S_ISREG(info.st_mode) or stat.S_ISLNK(info.st_mode):
@@ -187,6 +190,14 @@ class Census:
             return False
         self._digested += cost
         return True
+
+
+def _list_names(path: str) -> list[str]:
+    with os.scandir(path) as entries:
+        names = [entry.name for entry in itertools.islice(entries, MAX_FOLDER_ENTRIES + 1)]
+    if len(names) > MAX_FOLDER_ENTRIES:
+        raise _TooLarge
+    return names
 
 
 def _enter_folder(parent: Folder, name: str) -> Folder:
