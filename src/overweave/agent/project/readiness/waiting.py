@@ -135,7 +135,7 @@ def await_container(
             problem = early.revise_problem(container, problem)
         now = time.monotonic()
         if not problem and must_listen and _is_silent(project, container):
-            problem = Problem("listens on no port", FOREVER if expectation.role == MEMBER else CRASH_SECONDS)
+            problem = Problem("listens on no port", FOREVER)
         if not problem:
             break
         is_new = problem.text not in first_seen
