@@ -164,3 +164,10 @@ def test_rollback_keeps_a_rotated_password_on_demand(blog):
     blog.release(4, password="new")
     blog.type("rollback")
     assert (blog.list_images(), blog.list_passwords()) == (["web:1", "worker:1"], ["new", "new"])
+
+
+def test_rollback_of_all_images_brings_back_none_that_was_rolled_back(blog):
+    blog.begin().release(2)
+    blog.type("rollback web --keep-settings")
+    blog.type("rollback --keep-settings")
+    assert blog.list_images() == ["web:1", "worker:1"]

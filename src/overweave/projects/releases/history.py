@@ -200,15 +200,16 @@ def choose_images(project: str, history: History, services: Sequence[str], numbe
             hint="check out the former code, and run `overweave up` with the present variables",
         )
 
-    def list_other_images(release: Release) -> dict[str, list[str]]:
-        names = (name for name in services or running if name in running and name in release["versions"])
-        images = {name: release["versions"][name]["images"].get("", []) for name in names}
-        return {name: own for name, own in images.items() if own and own != running[name]["images"].get("")}
-
     releases = [r for r in history["releases"] if r["number"] == number] if number else list_lineage(history)
-    others = [*map(list_other_images, releases)]
-    # An earlier rollback of this kind has left the current release.
-    if not (found := next(filter(None, others[others.index({}) if {} in others else 0 :]), None)):
+    others: list[dict[str, list[str]]] = [{} for _ in releases]
+    for name in running.keys() & (services or running):
+        present = running[name]["images"].get("")
+        images = [r["versions"][name]["images"].get("") if name in r["versions"] else None for r in releases]
+        # An earlier rollback may have left the current release, and what it has taken back stays away.
+        for index in range(images.index(present) if present in images else 0, len(images)):
+            if (image := images[index]) and image != present:
+                others[index][name] = image
+    if not (found := next(filter(None, others), None)):
         whose = f" of {', '.join(services)}" if services else ""
         raise _refuse_missing(
             project, f"has no {'release with another' if number else 'earlier'} image{whose}"
