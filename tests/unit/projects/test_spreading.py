@@ -15,7 +15,7 @@ from overweave.core.errors import Refused
 from overweave.projects.data.choices import Choices
 from overweave.projects.data.rules import Answer
 from overweave.projects.hosts.replicas import choose_host_count
-from overweave.projects.survey.facts import HostState
+from overweave.projects.survey.facts import DataState, HostState
 
 PLAIN, PROXY = "{image: x}", "{image: x, ports: ['80:80']}"
 WEB = "{image: x, deploy: {replicas: 3}}"
@@ -208,6 +208,19 @@ def test_inventory_can_accept_a_copy_on_each_host(plan, intent):
 def test_shared_nfs_volume_doubles_nothing(plan):
     services = {name: body.replace("d1:", "nfs:") for name, body in SHARING.items()}
     assert list_hosts(plan(services, wishes={"worker": ["b", "c"]})) == {"main": "a", "worker": "bc"}
+
+
+def test_path_on_a_file_server_is_one_copy_only_if_each_host_has_mounted_that(tmp_path):
+    text = "name: shop\nservices: {web: {image: x, volumes: ['/mnt/uploads:/uploads']}}"
+    bundle = read_files(tmp_path, {"compose.yaml": text})
+    record = make_host(folder="/srv/overweave/shop").record
+    states = {
+        host: HostState(record, data=dict.fromkeys(bundle.storage, DataState(is_shared=host != "c")))
+        for host in "abc"
+    }
+    assert plan_for_states(bundle, states, wishes={"web": ["a", "b"]}).members == []
+    with pytest.raises(Refused, match="a, c would each run web with a separate copy of /mnt/uploads"):
+        plan_for_states(bundle, states, wishes={"web": ["a", "c"]})
 
 
 def test_group_that_is_doubled_already_keeps_running_with_a_warning(plan):

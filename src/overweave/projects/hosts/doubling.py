@@ -15,6 +15,7 @@ from overweave.projects.data.rules import Answer, Situation, is_answered
 from overweave.projects.data.ways import SHARED_VOLUME
 from overweave.projects.reading.kept_data import KeptByService, KeptData, list_own
 from overweave.projects.reading.model import Bundle
+from overweave.projects.releases.moves import list_former_hosts
 from overweave.projects.survey.facts import States, find_placement
 
 from .members import Sets, list_named, uses_member_name
@@ -61,19 +62,15 @@ def find_doublings(
     """Yield the data that is on several hosts, unless the user has said what that means."""
     explained = {*choices.services.get(Answer.SEPARATE, ()), *list_named(listed)}
     groups = {name: group.services for group in bundle.summary.groups for name in group.services}
+    before = list_former_hosts(states)
     for name in (name for name, own in hosts.items() if own[1:] and name in bundle.services):
         group = [other for other in groups[name] if other in bundle.services]
         for data in (data for data in list_own(kept, name) if data.is_wanted and not data.is_shared):
             storage = bundle.storage.get(data.key)
             users = storage.users if storage else (name,)
             if name == users[0] and explained.isdisjoint(users) and not uses_member_name(bundle, name):
-                former = min((_list_former_hosts(states, user) for user in users), key=len)
+                former = min((before.get(user, ()) for user in users), key=len)
                 yield Doubling(data, group, hosts[name], former, not _is_doubled(states, data, former))
-
-
-def _list_former_hosts(states: States, service: str) -> Sequence[str]:
-    having = [host for host, state in states.items() if state.list_containers(service)]
-    return find_placement(states)["services"].get(service, having)
 
 
 def _is_doubled(states: States, data: KeptData, former: Sequence[str]) -> bool:

@@ -14,6 +14,7 @@ from overweave.core.grouping import group_by_key, join_groups
 from overweave.core.image_names import parse_image_name
 from overweave.projects.reading.kept_data import KeptByService, list_own
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
+from overweave.projects.releases.moves import list_former_hosts
 from overweave.projects.survey.facts import States, find_placement
 
 Sets = Sequence[Sequence[str]]
@@ -114,8 +115,7 @@ def find_sets(
 
 def _runs_as_replicas(states: States, service: str) -> bool:
     """Return whether a service is on several hosts already. Its anonymous volumes then make it no member."""
-    having = [host for host, state in states.items() if state.list_containers(service)]
-    return bool(find_placement(states)["services"].get(service, having)[1:])
+    return bool(list_former_hosts(states).get(service, [])[1:])
 
 
 def _identify_image(bundle: Bundle, name: str) -> str:

@@ -36,7 +36,7 @@ class KeptData(NamedTuple):
     - ``target``: the path in the container, if it is known.
     - ``is_wanted``: the files or the image give it to the next container.
     - ``is_present``: a container has it now, running or not.
-    - ``is_shared``: it is on a file server.
+    - ``is_shared``: all its hosts have it on a file server.
     """
 
     service: str
@@ -195,5 +195,6 @@ def _list_unexplained(states: States, placement: Placement, own: KeptByService) 
 
 
 def _is_on_file_server(states: States, hosts: Sequence[str], key: str) -> bool:
+    """Return whether all hosts have some data on one. A host that has not mounted it has its own folder."""
     asked = [states[host] for host in hosts if host in states] or states.values()
-    return any(state.get_data(key).is_shared for state in asked)
+    return all(state.get_data(key).is_shared for state in asked)
