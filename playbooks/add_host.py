@@ -27,6 +27,7 @@ def add_host(
     yes: bool = False,
     from_step: str = "",
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Prove the other hosts, add a host, and prove all pairs.
@@ -42,7 +43,9 @@ def add_host(
         [
             runbook.Step("prove", "prove the other hosts", lambda: runbook.prove(c, inventory, without=host)),
             runbook.Step(
-                "add", f"add {host}", lambda: runbook.add_host(c, host, inventory=inventory, yes=yes)
+                "add",
+                f"add {host}",
+                lambda: runbook.add_host(c, host, inventory=inventory, yes=yes, risk_quorum=risk_quorum),
             ),
             runbook.Step("doctor", "check what a proof does not show", examine_all),
         ],

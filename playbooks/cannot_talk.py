@@ -34,6 +34,7 @@ def cannot_talk(
     yes: bool = False,
     from_step: str = "",
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Trace, repair, prove and trace again.
@@ -49,7 +50,7 @@ def cannot_talk(
     def repair() -> None:
         # The proof in the next step shows whether what is left matters.
         with contextlib.suppress(runbook.Exit):
-            runbook.repair(c, inventory=inventory, yes=yes)
+            runbook.repair(c, inventory=inventory, yes=yes, risk_quorum=risk_quorum)
 
     runbook.follow(
         [

@@ -27,6 +27,7 @@ def change_network(
     yes: bool = False,
     from_step: str = "",
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Make the overlay again with another subnet or MTU, and prove it.
@@ -39,7 +40,7 @@ def change_network(
                 "change",
                 "make the network again",
                 lambda: runbook.change_network(
-                    c, inventory, network=network, subnet=subnet, mtu=mtu, yes=yes
+                    c, inventory, network=network, subnet=subnet, mtu=mtu, yes=yes, risk_quorum=risk_quorum
                 ),
             ),
             runbook.Step(

@@ -20,6 +20,7 @@ def deploy_and_verify(
     yes: bool = False,
     from_step: str = "",
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Deploy, prove again with new containers, and show the state.
@@ -31,7 +32,7 @@ def deploy_and_verify(
             runbook.Step(
                 "deploy",
                 "make the overlay",
-                lambda: runbook.deploy_overlay(c, inventory=inventory, yes=yes),
+                lambda: runbook.deploy_overlay(c, inventory=inventory, yes=yes, risk_quorum=risk_quorum),
             ),
             runbook.Step(
                 "prove",

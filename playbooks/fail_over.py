@@ -99,7 +99,7 @@ def fail_over(
         if not runbook.is_host_up(c, host, inventory):
             runbook.Progress()(host, "next: when it is back, run the same command with --from-step return")
             return
-        runbook.add_host(c, host, inventory=inventory, yes=yes)
+        runbook.add_host(c, host, inventory=inventory, yes=yes, risk_quorum=risk_quorum)
         runbook.catch_up(c, inventory, yes=yes, risk_quorum=risk_quorum)
 
     steps = [

@@ -22,6 +22,7 @@ def full_power_loss(
     yes: bool = False,
     from_step: str = "",
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Wait until everything is back, restore what is not, and prove the overlay.
@@ -31,7 +32,7 @@ def full_power_loss(
 
     def come_back() -> None:
         if not runbook.wait_for_engines(c, inventory):
-            runbook.deploy_overlay(c, inventory=inventory, yes=yes)
+            runbook.deploy_overlay(c, inventory=inventory, yes=yes, risk_quorum=risk_quorum)
 
     runbook.follow(
         [
@@ -39,7 +40,7 @@ def full_power_loss(
             runbook.Step(
                 "repair",
                 "repair what has a known cause",
-                lambda: runbook.repair(c, inventory=inventory, yes=yes),
+                lambda: runbook.repair(c, inventory=inventory, yes=yes, risk_quorum=risk_quorum),
             ),
             runbook.Step("prove", "prove all pairs", lambda: runbook.prove(c, inventory)),
         ],

@@ -18,11 +18,15 @@ from overweave.cli import runbook
 
 @runbook.cluster_task(name="leave-cluster-store", reports_steps=True)
 def leave_cluster_store(
-    c: runbook.FleetContext, inventory: str | None = None, yes: bool = False, dry_run: bool = False
+    c: runbook.FleetContext,
+    inventory: str | None = None,
+    yes: bool = False,
+    dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Move all hosts to a swarm, and remove the store.
 
     Example: overweave runbook.leave-cluster-store -H host1,host2,host3
     """
-    runbook.leave_store(c, inventory, yes=yes, dry_run=dry_run)
+    runbook.leave_store(c, inventory, yes=yes, risk_quorum=risk_quorum, dry_run=dry_run)

@@ -32,10 +32,11 @@ def recover_lost_swarm(
     inventory: str | None = None,
     yes: bool = False,
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Continue with one manager, let others join it, and prove the overlay.
 
     Example: overweave runbook.recover-lost-swarm --from host1 -H host1,host4
     """
-    runbook.recover_swarm(c, from_, inventory, yes=yes, dry_run=dry_run)
+    runbook.recover_swarm(c, from_, inventory, yes=yes, risk_quorum=risk_quorum, dry_run=dry_run)

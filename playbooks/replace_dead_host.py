@@ -30,6 +30,7 @@ def replace_dead_host(
     yes: bool = False,
     from_step: str = "",
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Prove the other hosts, replace the dead one, and prove all pairs.
@@ -42,7 +43,9 @@ def replace_dead_host(
             runbook.Step(
                 "replace",
                 f"remove the old {host}, and deploy on the new one",
-                lambda: runbook.replace_host(c, host, inventory=inventory, address=address, yes=yes),
+                lambda: runbook.replace_host(
+                    c, host, inventory=inventory, address=address, yes=yes, risk_quorum=risk_quorum
+                ),
             ),
             runbook.Step(
                 "doctor",

@@ -35,6 +35,7 @@ def restore_store(
     yes: bool = False,
     from_step: str = "",
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Restore the store, prove the overlay, and show the store.
@@ -46,7 +47,9 @@ def restore_store(
             runbook.Step(
                 "restore",
                 f"restore the store from {file}",
-                lambda: runbook.store_restore(c, file, inventory=inventory, force=force, yes=yes),
+                lambda: runbook.store_restore(
+                    c, file, inventory=inventory, force=force, yes=yes, risk_quorum=risk_quorum
+                ),
             ),
             runbook.Step("look", "check the store", lambda: runbook.store_status(c, inventory=inventory)),
         ],

@@ -31,6 +31,7 @@ def rotate_secrets(
     yes: bool = False,
     from_step: str = "",
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Replace the fleet's keys, join tokens and certificates, and prove the overlay.
@@ -53,7 +54,7 @@ def rotate_secrets(
         if backend() == "routed":
             runbook.prove(c, inventory)
         else:
-            runbook.rotate_certificates(c, inventory=inventory, batch=batch, yes=yes)
+            runbook.rotate_certificates(c, inventory=inventory, batch=batch, yes=yes, risk_quorum=risk_quorum)
 
     runbook.follow(
         [

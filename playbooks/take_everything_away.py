@@ -27,6 +27,7 @@ def take_everything_away(
     yes: bool = False,
     from_step: str = "",
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Remove the overlay from all hosts, and check again.
@@ -35,7 +36,7 @@ def take_everything_away(
     """
 
     def destroy() -> None:
-        runbook.destroy_overlay(c, inventory=inventory, yes=yes)
+        runbook.destroy_overlay(c, inventory=inventory, yes=yes, risk_quorum=risk_quorum)
 
     save = runbook.Step(
         "backup", f"write {backup}", lambda: runbook.store_backup(c, backup, inventory=inventory)

@@ -30,6 +30,7 @@ def upgrade_store(
     yes: bool = False,
     from_step: str = "",
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """
     Upgrade the store server by server, and prove the overlay.
@@ -42,7 +43,9 @@ def upgrade_store(
             runbook.Step(
                 "upgrade",
                 "upgrade one server after the other",
-                lambda: runbook.store_upgrade(c, image=image, inventory=inventory, yes=yes),
+                lambda: runbook.store_upgrade(
+                    c, image=image, inventory=inventory, yes=yes, risk_quorum=risk_quorum
+                ),
             ),
             runbook.Step("prove", "prove all pairs", lambda: runbook.prove(c, inventory)),
         ],

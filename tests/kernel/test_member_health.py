@@ -17,8 +17,6 @@ from overweave.core.errors import OverweaveError, Refused
 from overweave.operations.maintenance import Reboot
 from overweave.operations.questions import make_question
 from overweave.operations.services import StopProjectServices
-from overweave.projects.daily.downtime import plan_waits_for_engines
-from overweave.remote.steps import RestartEngine, Stage, make_plan
 
 pytestmark = pytest.mark.kernel
 CHECK = {"test": ["CMD", "test", "!", "-e", "dead"]}
@@ -60,14 +58,11 @@ def test_member_whose_server_has_died_is_replaced_first(servers):
 def test_every_stop_beside_a_member_whose_server_has_died_is_a_risk(servers):
     servers.locate_death(servers.c, "m3").touch()
     servers.write_version(2)
-    session = tool.open_session(servers.hosts)
-    engine_restart = make_plan(Stage("engines", (RestartEngine("a", "it is stuck"),)))
     plans = (
         servers.plan("m1").plan,
         plan_restart(servers, "m1"),
         plan_stop(servers, "m1"),
         propose(servers, Reboot, "a").plan,
-        plan_waits_for_engines(session, engine_restart),
     )
     assert [*map(list_dangers, plans)] == [["m1 on a (without m3 on c)"]] * len(plans)
 

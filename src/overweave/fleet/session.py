@@ -56,7 +56,8 @@ class Session:
       run has the hosts to itself.
     - ``early_facts``: waits for the hosts' facts, if `begin_gathering` has asked for them.
     - ``is_dry_run``: whether plans are refused, and all requests that would change a host.
-    - ``before_plans``: what gets each plan before it is applied, and may raise to prevent that.
+    - ``before_plans``: what gets each plan before it is applied, and may raise to prevent that, or return
+      a plan to apply instead.
     - ``admitted``: the plans that this run has begun to apply.
     """
 
@@ -75,7 +76,7 @@ class Session:
     turns: ReaderTurns | None = None
     early_facts: list[Callable[[], dict[str, HostFacts]]] = field(default_factory=list)
     is_dry_run: bool = False
-    before_plans: list[Callable[[Plan], object]] = field(default_factory=list)
+    before_plans: list[Callable[[Plan], Plan | None]] = field(default_factory=list)
     admitted: list[Plan] = field(default_factory=list)
 
     @property
@@ -103,12 +104,12 @@ class Session:
         if self.is_dry_run:
             raise WriteInDryRun(str(next(iter(plan.steps), "apply a plan")))
         for call in self.before_plans:
-            call(plan)
+            plan = call(plan) or plan
         self.admitted.append(plan)
         return plan
 
     @contextlib.contextmanager
-    def preceding_each_plan(self, call: Callable[[Plan], object]) -> Iterator[None]:
+    def preceding_each_plan(self, call: Callable[[Plan], Plan | None]) -> Iterator[None]:
         """Pass each plan to ``call`` before it is applied during the block, also by `with_fleet` sessions."""
         self.before_plans.append(call)
         try:

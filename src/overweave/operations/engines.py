@@ -45,11 +45,10 @@ class RestartEngines(Operation[Turns, Turns]):
         matrix = None
         for turn in proposal.details:
             host, projects = _get_host(turn), self._survey_projects(session)
-            guarded = make_plan(*downtime.plan_fellow_waits(session, projects, host), *turn.stages)
             recovery = make_plan(*downtime.plan_recovery(session, projects, host))
             if done:
-                confirm(guarded, describe_turn(turn))
-            changes.apply_plan(session, guarded)
+                confirm(turn, describe_turn(turn))
+            changes.apply_plan(session, turn)
             done.append(turn)
             follow_up(session, turn)
             matrix = changes.proven(session, gather_facts(session))
@@ -72,8 +71,7 @@ class RestartEngines(Operation[Turns, Turns]):
             return Proposal(Plan(), turns, aftercare=Aftercare(translates=False))
         projects, by_host = self._survey_projects(session), {_get_host(turn): turn for turn in turns}
         ordered = [by_host[host] for host in downtime.order_sick_first(projects, by_host)]
-        waits = downtime.plan_fellow_waits(session, projects, _get_host(ordered[0]))
-        plan = make_plan(*waits, *_join_turns(ordered).stages)
+        plan = _join_turns(ordered)
         return Proposal(
             plan, ordered, describe_turn(ordered[0]), findings, aftercare=Aftercare(translates=False)
         )

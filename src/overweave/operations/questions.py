@@ -81,6 +81,11 @@ def _is_covered(
     )
 
 
+def stops_containers(step: Step) -> bool:
+    """Return whether a step stops a container of the user's, if only for a moment."""
+    return any(found.effect in (*STOPPING, Effect.DELETE) for found in _list_disturbances(step))
+
+
 def _list_disturbances(step: Step) -> Iterator[Disturbance]:
     for effect, subject in _list_effects(step):
         if not subject.startswith(IDLE_PREFIXES):

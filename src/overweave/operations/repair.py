@@ -9,12 +9,11 @@ from overweave.checks.doctor.plan import find_rejoining_host, split_by_interrupt
 from overweave.checks.doctor.repair import RepairOutcome, examine_and_plan, repair
 from overweave.core.frozen import frozen
 from overweave.core.wording import join_first_items
-from overweave.deploy.changes import apply_plan, step_context
+from overweave.deploy.changes import step_context
 from overweave.deploy.network_repair import add_network_remedies, prove_restored_networks
 from overweave.fleet.fault import Checkup
 from overweave.fleet.session import Session
 from overweave.projects.check.placements import add_address_faults, add_service_faults
-from overweave.projects.daily.downtime import plan_waits_for_engines
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, Step
 
@@ -63,19 +62,11 @@ class Repair(Operation[Diagnosis, RepairOutcome]):
                 self.show_checkup(checkup)
                 confirm(split_by_interruption(plan)[0])
 
-        def allow_interruption(plan: Plan) -> bool:
-            """Have a plan confirmed, and wait for the fellows of the members that it stops."""
-            waits = plan_waits_for_engines(session, plan) if session.found.placements else Plan()
-            has_answered = confirm(Plan(waits.stages + plan.stages), describe_repair(plan))
-            if waits:
-                apply_plan(session, waits)
-            return has_answered
-
         result = repair(
             session,
             step_context(session),
             show_round,
-            allow_interruption,
+            lambda plan: confirm(plan, describe_repair(plan)),
             self.find_gone,
             _complete_checkup,
             first=(first.checkup, first.plan),

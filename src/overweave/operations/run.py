@@ -3,12 +3,14 @@ here."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Generic, Protocol
 
 from overweave.fleet.session import Session
 from overweave.remote.steps import Plan
 
 from .aftercare import SiteVisits, follow_up
+from .member_guard import MemberGuard
 from .model import Details, Operation, Outcome, Proposal, Result
 from .questions import Consent, Question, SeenSteps
 
@@ -46,11 +48,13 @@ def run_operation(
 ) -> Outcome[Details, Result] | None:
     """Carry out an operation. A dry run only shows the proposal, and returns None."""
     proposal = operation.propose(session)
+    guard = MemberGuard(session)
     if session.is_dry_run:
-        dialogue.show_proposal(proposal, proposal.plan)
+        plan = guard.add_waits(proposal.plan)
+        dialogue.show_proposal(replace(proposal, plan=plan), plan)
         _raise_refusal(proposal)
         return None
-    approval = _Approval(dialogue)
+    approval = _Approval(dialogue, guard)
     while approval.confirm_proposal(proposal):
         # The hosts may have changed while the user was thinking.
         proposal = operation.propose(session)
@@ -76,13 +80,15 @@ def _raise_refusal(proposal: Proposal[Details]) -> None:
 class _Approval(Generic[Details]):
     """The `Confirm` of a run. It shows each step once, and asks once about one thing."""
 
-    def __init__(self, dialogue: Dialogue[Details]) -> None:
+    def __init__(self, dialogue: Dialogue[Details], guard: MemberGuard) -> None:
         self._dialogue = dialogue
+        self._guard = guard
         self._shown = SeenSteps()
         self._consent = Consent(dialogue.ask)
 
     def confirm_proposal(self, proposal: Proposal[Details]) -> bool:
         _raise_refusal(proposal)
+        proposal = replace(proposal, plan=self._guard.add_waits(proposal.plan))
         new = self._shown.take_new(proposal.plan)
         self._dialogue.show_proposal(proposal, new)
         if not proposal.plan:
@@ -94,11 +100,17 @@ class _Approval(Generic[Details]):
         return self._consent.require(proposal.plan, proposal.statement)
 
     def __call__(self, plan: Plan, statement: str = "") -> bool:
+        return self._confirm_further_plan(self._guard.add_waits(plan), statement)
+
+    def _confirm_further_plan(self, plan: Plan, statement: str = "") -> bool:
         if new := self._shown.take_new(plan):
             self._dialogue.show_further_steps(new)
         return bool(plan) and self._consent.require(plan, statement)
 
-    def admit(self, plan: Plan) -> None:
-        """Ask before any plan that would disturb more than the user has confirmed."""
-        if self._consent.find_open_question(plan):
-            self(plan)
+    def admit(self, plan: Plan) -> Plan:
+        """Ask before any plan that would disturb more than the user has confirmed. Return it with the waits
+        for the fellows of the members that it stops."""
+        guarded = self._guard.add_waits(plan)
+        if self._consent.find_open_question(guarded):
+            self._confirm_further_plan(guarded)
+        return guarded

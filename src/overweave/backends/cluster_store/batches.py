@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from overweave.agent.model.members import list_members
 from overweave.core.model import Batch, Fleet
 from overweave.fleet.interface.advertise import Advertise
 from overweave.network.engines.restarts import list_user_containers
@@ -13,6 +14,10 @@ from overweave.remote.steps import AwaitLeader, PassGate, Stage, Step
 
 from . import agent_steps
 from . import host as cluster_host
+
+Limit = tuple[frozenset[str], int]
+"""Some hosts, and how many of them a batch may have: a minority of the store's servers, and one host of a
+project's cluster."""
 
 
 def plan_batched_restarts(
@@ -33,10 +38,10 @@ def plan_batched_restarts(
     # Nobody reaches a host at its new address before its restart, so no other gate could be passed.
     hosts.sort(key=lambda name: facts.hosts[name].advertised in ("", advertise[name].address))
     size = batch.size(len(facts.fleet.hosts))
-    host_batches = _split_into_batches(
-        hosts, size, agent_steps.find_stopping_servers(facts.fleet, facts.hosts, engine_steps)
-    )
-    if len(host_batches) <= 1 and size >= len(hosts) + len(already_restarted):
+    servers = agent_steps.find_stopping_servers(facts.fleet, facts.hosts, engine_steps)
+    limits = [(servers, max(1, (len(servers) - 1) // 2)), *((own, 1) for own in _list_cluster_hosts(facts))]
+    host_batches = _split_into_batches(hosts, size, limits)
+    if len(host_batches) <= 1 and _fits_batch([*already_restarted, *hosts], size, limits[1:]):
         groups = [already_restarted + hosts] if already_restarted or hosts else []
         gates = build_health_gates(facts, advertise, groups)
         restarts = Stage("engines", tuple(engine_steps), guarded=True)
@@ -51,14 +56,26 @@ def plan_batched_restarts(
     return stages
 
 
-def _split_into_batches(hosts: Sequence[str], size: int, servers: frozenset[str]) -> list[list[str]]:
-    """Split the hosts into batches of ``size``, with no more than a minority of the store's servers in
-    each."""
-    max_servers = max(1, (len(servers) - 1) // 2)
+def _list_cluster_hosts(facts: FleetFacts) -> list[frozenset[str]]:
+    """Return the hosts of each set of members in the projects."""
+    return [
+        frozenset(host for _, host in list_members(placement, services))
+        for placement in facts.placements.values()
+        if not placement["is_down"]
+        for services in placement["members"]
+    ]
+
+
+def _fits_batch(hosts: Sequence[str], size: int, limits: Sequence[Limit]) -> bool:
+    return len(hosts) <= size and all(len(group.intersection(hosts)) <= most for group, most in limits)
+
+
+def _split_into_batches(hosts: Sequence[str], size: int, limits: Sequence[Limit]) -> list[list[str]]:
+    """Split the hosts into batches of ``size`` that keep the ``limits``."""
     batches: list[list[str]] = []
     for host in hosts:
         for batch in batches:
-            if len(batch) < size and (host not in servers or len(servers.intersection(batch)) < max_servers):
+            if _fits_batch([*batch, host], size, limits):
                 batch.append(host)
                 break
         else:

@@ -43,7 +43,7 @@ PLAN_OPTIONS = CHECKING_NETWORK.plus(
     "no_monitor",
     "replace_network",
 )
-DEPLOY_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes", *PROOF_REPORT_HELP, "skip_unreachable")
+DEPLOY_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes", *PROOF_REPORT_HELP, "skip_unreachable", "risk_quorum")
 DEPLOY_MODULES = ("overweave.cli.execution.operations", "overweave.operations.deploy")
 
 
@@ -209,13 +209,14 @@ def change_network(
     mtu: int = 0,
     yes: bool = False,
     dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """After confirmation, recreate the overlay network with another subnet or MTU, and test its
     connectivity."""
     from overweave.cli.execution.operations import perform_operation
     from overweave.operations.deploy import ChangeNetwork
 
-    options = make_runbook_options("change-network", inventory, yes, dry_run)
+    options = make_runbook_options("change-network", inventory, yes, dry_run, risk_quorum=risk_quorum)
     with start_run(c, replace(options, network=network, subnet=subnet, mtu=mtu)) as run:
         outcome = perform_operation(
             run, ChangeNetwork(), partial(render_deployment, run), deployment_plan_to_json

@@ -31,7 +31,7 @@ from overweave.operations.model import Proposal
 from overweave.operations.teardown import format_dead_hosts_hint
 from overweave.remote.facts.fleet import FleetFacts
 
-DESTROY_OPTIONS = HOSTS.plus("wait_lock", "network", "yes", "dry_run", "json")
+DESTROY_OPTIONS = HOSTS.plus("wait_lock", "network", "yes", "dry_run", "json", "risk_quorum")
 NOTHING_TO_DO = "nothing to do: nothing of Overweave is here"
 
 

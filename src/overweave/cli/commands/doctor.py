@@ -20,7 +20,7 @@ from overweave.checks.doctor.repair import RepairOutcome
 from overweave.checks.doctor.silent import add_silent_host_faults
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation
-from overweave.cli.execution.options import CHANGING_NETWORK, CHECKING_NETWORK, Options, exit_unless
+from overweave.cli.execution.options import CHECKING_NETWORK, RESTARTING_NETWORK, Options, exit_unless
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.sections import Section
 from overweave.cli.execution.session import prompt_yes_no, show_report
@@ -33,8 +33,6 @@ from overweave.fleet.fault import Checkup
 from overweave.operations.model import Proposal
 from overweave.operations.repair import Diagnosis, Repair
 from overweave.projects.check.placements import add_address_faults, add_service_faults
-
-REPAIR_OPTIONS = CHANGING_NETWORK.plus("risk_quorum")
 
 
 @cluster_task(section=Section.CHECK, featured=3, read_only=True)
@@ -81,7 +79,7 @@ def doctor(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
     },
     iterable=["gone"],
 )
-def repair(c: FleetContext, options: Options = REPAIR_OPTIONS, gone: list[str] | None = None) -> None:
+def repair(c: FleetContext, options: Options = RESTARTING_NETWORK, gone: list[str] | None = None) -> None:
     """
     Fix what doctor finds, and check again.
 

@@ -14,7 +14,7 @@ from overweave.cli.execution.conclusions import end_with
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.inventory_file import find_inventory_file
 from overweave.cli.execution.operations import perform_operation
-from overweave.cli.execution.options import CHANGING_NETWORK, GONE, Options
+from overweave.cli.execution.options import GONE, RESTARTING_NETWORK, Options
 from overweave.cli.execution.progress import Progress
 from overweave.cli.execution.runner import TaskRun, find_fleet_host, start_run
 from overweave.cli.execution.sections import Section
@@ -31,7 +31,7 @@ from overweave.operations.hosts import AddHosts, RemoveDeadHost, RemoveHost, Rep
 from overweave.operations.model import Details, Outcome, Result
 from overweave.remote.facts.base.parsing import normalize_ip
 
-NEW_HOST_OPTIONS = CHANGING_NETWORK.plus("install_docker", "open_firewall", "no_encrypt")
+NEW_HOST_OPTIONS = RESTARTING_NETWORK.plus("install_docker", "open_firewall", "no_encrypt")
 ADD_HOST_OPTIONS = NEW_HOST_OPTIONS.plus("skip_unreachable", "replace_network")
 
 
@@ -106,7 +106,7 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
 def remove_host(
     c: FleetContext,
     host: str,
-    options: Options = CHANGING_NETWORK,
+    options: Options = RESTARTING_NETWORK,
     dead: bool = False,
     disconnect: bool = False,
     address: str = "",

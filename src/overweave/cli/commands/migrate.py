@@ -8,7 +8,7 @@ from rich.text import Text
 from overweave.cli.execution.conclusions import end_with
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation
-from overweave.cli.execution.options import CHANGING_NETWORK, Options, make_runbook_options
+from overweave.cli.execution.options import RESTARTING_NETWORK, Options, make_runbook_options
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.sections import Section
 from overweave.cli.report import migration, text
@@ -38,7 +38,9 @@ STORE_REMOVED_MESSAGE = "the store is removed; if the inventory says `backend: c
         "dry-run": "print what would be done on each host, and change nothing",
     },
 )
-def migrate(c: FleetContext, to: str = "", finish: bool = False, options: Options = CHANGING_NETWORK) -> None:
+def migrate(
+    c: FleetContext, to: str = "", finish: bool = False, options: Options = RESTARTING_NETWORK
+) -> None:
     """
     Move a fleet from Consul to a swarm, in place.
 
@@ -115,11 +117,17 @@ def _remove_store(run: TaskRun) -> None:
 
 
 def leave_store(
-    c: FleetContext, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
+    c: FleetContext,
+    inventory: str | None = None,
+    *,
+    yes: bool = False,
+    dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """Migrate all hosts from the cluster store to a swarm, and then remove the store. Raises `Exit` if a
     connectivity test fails."""
-    with start_run(c, make_runbook_options("leave-cluster-store", inventory, yes, dry_run)) as run:
+    options = make_runbook_options("leave-cluster-store", inventory, yes, dry_run, risk_quorum=risk_quorum)
+    with start_run(c, options) as run:
         _migrate_hosts(run, SWARM)
         if dry_run:
             run.print("then the store goes, with all that it holds")

@@ -13,7 +13,7 @@ from rich.console import Group
 from overweave.checks.gather import gather_facts
 from overweave.cli.execution import output_files
 from overweave.cli.execution.executor import FleetContext, cluster_task
-from overweave.cli.execution.options import CHANGING, READING, Options, exit_unless
+from overweave.cli.execution.options import READING, RESTARTING, Options, exit_unless
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.sections import Section
 from overweave.cli.report import text
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from overweave.operations.model import Outcome, Proposal
     from overweave.operations.networks import Proofs
 
-APPLY_OPTIONS = CHANGING.plus("skip_unreachable")
+APPLY_OPTIONS = RESTARTING.plus("skip_unreachable")
 NOTHING_TO_DO = "nothing to do: all listed networks are as wanted"
 
 

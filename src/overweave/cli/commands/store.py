@@ -21,7 +21,7 @@ from overweave.backends.cluster_store.gather import gather_for_store
 from overweave.checks.proof.matrix import Matrix
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
-from overweave.cli.execution.options import CHANGING, READING, Options, exit_unless
+from overweave.cli.execution.options import READING, RESTARTING, Options, exit_unless
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.sections import Section
 from overweave.cli.report import data, findings_text, store_data, store_text, text
@@ -35,7 +35,7 @@ NOTHING_TO_REBUILD = "nothing to do: the store has the records of all overlays i
 
 
 @cluster_task(section=Section.STORE, help={"yes": "don't ask before the store is written to"})
-def store_rebuild(c: FleetContext, options: Options = CHANGING) -> None:
+def store_rebuild(c: FleetContext, options: Options = RESTARTING) -> None:
     """
     Write lost records of the store from what the hosts know.
 
@@ -137,7 +137,7 @@ def store_backups(c: FleetContext, options: Options = READING) -> None:
         "force": ("restore even if unused networks would be lost, or if the backup comes from other hosts"),
     },
 )
-def store_restore(c: FleetContext, file: str, options: Options = CHANGING, force: bool = False) -> None:
+def store_restore(c: FleetContext, file: str, options: Options = RESTARTING, force: bool = False) -> None:
     """
     Restore the store from a backup.
 

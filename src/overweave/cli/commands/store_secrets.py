@@ -15,7 +15,7 @@ from overweave.cli.execution import fleet
 from overweave.cli.execution.conclusions import conclude_change
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
-from overweave.cli.execution.options import CHANGING, HOSTS, ROTATING, Options, make_runbook_options
+from overweave.cli.execution.options import HOSTS, RESTARTING, ROTATING, Options, make_runbook_options
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.sections import Section
 from overweave.cli.report import data
@@ -52,7 +52,7 @@ def rotate_gossip_key(c: FleetContext, options: Options = ROTATING) -> None:
         "dry-run": "print the plan for the first stage of the rotation, and change nothing",
     },
 )
-def rotate_certificates(c: FleetContext, options: Options = CHANGING, batch: str = "") -> None:
+def rotate_certificates(c: FleetContext, options: Options = RESTARTING, batch: str = "") -> None:
     """
     Replace the CA and all certificates.
 

@@ -16,7 +16,7 @@ from overweave.backends.cluster_store.servers.run import (
 )
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
-from overweave.cli.execution.options import CHANGING, Options, make_runbook_options
+from overweave.cli.execution.options import RESTARTING, Options, make_runbook_options
 from overweave.cli.execution.runner import TaskRun, find_fleet_host, start_run
 from overweave.cli.execution.sections import Section
 from overweave.cli.report import store_data, store_text
@@ -40,7 +40,7 @@ DEAD_OPTION_HELP = {"dead": "the host is gone for good: don't contact it"}
     section=Section.STORE,
     help={"host": "the host that gets a new Consul or etcd server; separate several hosts with commas"},
 )
-def store_add_server(c: FleetContext, host: str, options: Options = CHANGING) -> None:
+def store_add_server(c: FleetContext, host: str, options: Options = RESTARTING) -> None:
     """
     Give another host a server of the store.
 
@@ -58,7 +58,9 @@ def store_add_server(c: FleetContext, host: str, options: Options = CHANGING) ->
     section=Section.STORE,
     help=DEAD_OPTION_HELP | {"host": "the host that gives up its Consul or etcd server"},
 )
-def store_remove_server(c: FleetContext, host: str, dead: bool = False, options: Options = CHANGING) -> None:
+def store_remove_server(
+    c: FleetContext, host: str, dead: bool = False, options: Options = RESTARTING
+) -> None:
     """
     Remove the store's server from a host.
 
@@ -82,7 +84,7 @@ def store_remove_server(c: FleetContext, host: str, dead: bool = False, options:
     },
 )
 def store_replace_server(
-    c: FleetContext, host: str, by: str = "", dead: bool = False, options: Options = CHANGING
+    c: FleetContext, host: str, by: str = "", dead: bool = False, options: Options = RESTARTING
 ) -> None:
     """
     Move the store's server from one host to another.
@@ -111,7 +113,7 @@ def store_replace_server(
         )
     },
 )
-def store_upgrade(c: FleetContext, image: str = "", options: Options = CHANGING) -> None:
+def store_upgrade(c: FleetContext, image: str = "", options: Options = RESTARTING) -> None:
     """
     Run the store from another image, server by server.
 
@@ -136,7 +138,7 @@ def store_upgrade(c: FleetContext, image: str = "", options: Options = CHANGING)
         )
     },
 )
-def store_recover_quorum(c: FleetContext, from_: str, options: Options = CHANGING) -> None:
+def store_recover_quorum(c: FleetContext, from_: str, options: Options = RESTARTING) -> None:
     """
     Continue with one server when most are gone for good.
 
@@ -151,11 +153,18 @@ def store_recover_quorum(c: FleetContext, from_: str, options: Options = CHANGIN
 
 
 def recover_quorum(
-    c: FleetContext, survivor: str, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
+    c: FleetContext,
+    survivor: str,
+    inventory: str | None = None,
+    *,
+    yes: bool = False,
+    dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """Recover the store's lost quorum from the server on ``survivor``, add servers until there are enough,
     and test connectivity. Raises `Exit` if the test fails."""
-    with start_run(c, make_runbook_options("recover-lost-quorum", inventory, yes, dry_run)) as run:
+    options = make_runbook_options("recover-lost-quorum", inventory, yes, dry_run, risk_quorum=risk_quorum)
+    with start_run(c, options) as run:
 
         def render(proposal: Proposal[Planned | None]) -> RenderableType:
             return render_proposal(run, proposal) if proposal.plan else HAS_ALL_SERVERS

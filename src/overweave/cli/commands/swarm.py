@@ -11,7 +11,7 @@ from overweave.backends.swarm.gather import gather_for_swarm
 from overweave.cli.execution.conclusions import conclude_change
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation, render_proposal
-from overweave.cli.execution.options import CHANGING_NETWORK, HOSTS, ROTATING, Options, make_runbook_options
+from overweave.cli.execution.options import HOSTS, RESTARTING_NETWORK, ROTATING, Options, make_runbook_options
 from overweave.cli.execution.runner import start_run
 from overweave.cli.execution.sections import Section
 from overweave.cli.report import data
@@ -30,7 +30,7 @@ from .store_secrets import (
 
 NOTHING_TO_UNLOCK = "nothing to do: no manager is locked"
 
-ADDRESS_OPTIONS = CHANGING_NETWORK.plus("no_encrypt")
+ADDRESS_OPTIONS = RESTARTING_NETWORK.plus("no_encrypt")
 
 
 @cluster_task(section=Section.SWARM)
@@ -127,11 +127,18 @@ def replace_address(c: FleetContext, host: str, options: Options = ADDRESS_OPTIO
 
 
 def recover_swarm(
-    c: FleetContext, survivor: str, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
+    c: FleetContext,
+    survivor: str,
+    inventory: str | None = None,
+    *,
+    yes: bool = False,
+    dry_run: bool = False,
+    risk_quorum: bool = False,
 ) -> None:
     """Recover a swarm's lost quorum from the manager on ``survivor``, redeploy the other hosts, and test
     connectivity. Raises `Exit` if the test fails."""
-    with start_run(c, make_runbook_options("recover-lost-swarm", inventory, yes, dry_run)) as run:
+    options = make_runbook_options("recover-lost-swarm", inventory, yes, dry_run, risk_quorum=risk_quorum)
+    with start_run(c, options) as run:
         outcome = perform_operation(run, RecoverSwarm(survivor))
         if outcome and outcome.proof:
             report_recovery(run, "swarm", outcome.applied.plan, outcome.proof)

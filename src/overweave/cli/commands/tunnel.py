@@ -10,7 +10,7 @@ from overweave.cli.execution import fleet
 from overweave.cli.execution.conclusions import conclude_change
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.operations import perform_operation
-from overweave.cli.execution.options import CHANGING_NETWORK, ROTATING, Options
+from overweave.cli.execution.options import RESTARTING_NETWORK, ROTATING, Options
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.sections import Section
 from overweave.cli.report import data
@@ -32,7 +32,7 @@ from .store_secrets import perform_rotation
         )
     },
 )
-def leave_tunnel(c: FleetContext, options: Options = CHANGING_NETWORK, batch: str = "") -> None:
+def leave_tunnel(c: FleetContext, options: Options = RESTARTING_NETWORK, batch: str = "") -> None:
     """
     Take a running overlay out of its encrypted tunnel.
 

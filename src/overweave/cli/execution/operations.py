@@ -23,7 +23,9 @@ from .runner import TaskRun
 from .session import confirm
 
 MAX_WARNING_LENGTH = 2000
-QUORUM_HINT = "name all its hosts, and bring the other members back first; `--risk-quorum` goes on regardless"
+QUORUM_HINT = (
+    "if members are away, name their hosts, and bring them back first; `--risk-quorum` goes on regardless"
+)
 
 
 def perform_operation(

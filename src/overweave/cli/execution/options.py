@@ -78,7 +78,7 @@ HELP = {
         "run is read-only, a task that changes hosts always allows it at least 120 s to finish"
     ),
     "skip-unreachable": "change the hosts that answer, and the others in a later run (swarm or routed)",
-    "risk-quorum": "stop a member of a cluster although another is away or sick; --yes does not allow that",
+    "risk-quorum": "stop a member of a cluster while another is down or sick; --yes does not allow that",
     "compose": "create the networks of this Compose file on all hosts; repeat the option for more projects",
     "dry-run": "print the plan, and change nothing",
     "from-step": "resume a runbook.* task at this step; when it stops, it prints the step to resume at",
@@ -187,6 +187,8 @@ ROTATING = CHECKING.plus("dry_run")
 """The options of a change that disturbs nothing, and so needs no confirmation."""
 CHANGING = ROTATING.plus("yes")
 CHECKING_NETWORK, CHANGING_NETWORK = CHECKING.plus("network"), CHANGING.plus("network")
+RESTARTING, RESTARTING_NETWORK = CHANGING.plus("risk_quorum"), CHANGING_NETWORK.plus("risk_quorum")
+"""The options of a change that may stop the members of a cluster, as with their engines."""
 
 
 def make_runbook_options(

@@ -13,11 +13,18 @@ from overweave.projects.steps.services import StopServices
 from overweave.projects.survey.facts import HostState, States, find_placement, is_deployed, survey_fleet
 from overweave.projects.survey.member_health import revise_health
 from overweave.projects.survey.remote import RemoteProject
-from overweave.remote.steps import Plan, RestartEngine, Stage, make_plan
+from overweave.remote.steps import Stage
 
 from .control import StartContainers, list_followers
 from .data_guard import require_valid_data
-from .members import examine_sets, is_healthy, is_starting, make_wait, plan_stop_wait
+from .members import (
+    examine_distributed_sets,
+    examine_sets,
+    is_healthy,
+    is_starting,
+    make_wait,
+    plan_stop_wait,
+)
 
 Projects = Mapping[str, States]
 
@@ -43,22 +50,12 @@ def order_sick_first(projects: Projects, hosts: Iterable[str]) -> list[str]:
     return sorted(hosts, key=lambda host: host not in sick)
 
 
-def plan_fellow_waits(session: Session, projects: Projects, *hosts: str) -> Iterator[Stage]:
-    """Yield the waits for the sets that are about to lose the members of some hosts. A set that is all on one
-    host has no fellow to wait for."""
+def plan_fellow_waits(session: Session, projects: Projects, host: str) -> Iterator[Stage]:
+    """Yield the waits for the sets that are about to lose the members of a host."""
     for project, states in projects.items():
-        for found in examine_sets(states):
-            if len({host for _, host in found.members}) > 1:
-                leaving = [member for member in found.members if member[1] in hosts]
-                yield from (
-                    Stage("health", (wait,)) for wait in plan_stop_wait(session, project, found, leaving)
-                )
-
-
-def plan_waits_for_engines(session: Session, plan: Plan) -> Plan:
-    """Return the waits that must precede a plan which may restart engines."""
-    hosts = [step.host for step in plan.steps if isinstance(step, RestartEngine)]
-    return make_plan(*plan_fellow_waits(session, survey_answering_projects(session) if hosts else {}, *hosts))
+        for found in examine_distributed_sets(states):
+            leaving = [member for member in found.members if member[1] == host]
+            yield from (Stage("health", (wait,)) for wait in plan_stop_wait(session, project, found, leaving))
 
 
 def plan_recovery(session: Session, projects: Projects, host: str = "") -> Iterator[Stage]:

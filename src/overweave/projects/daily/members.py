@@ -74,6 +74,11 @@ def examine_sets(states: States) -> Iterator[SetHealth]:
         yield from (examine_set(states, services) for services in placement["members"])
 
 
+def examine_distributed_sets(states: States) -> Iterator[SetHealth]:
+    """Yield the sets with several hosts. One that is all on one host has no fellow to wait for."""
+    return (found for found in examine_sets(states) if len({host for _, host in found.members}) > 1)
+
+
 def survey_readiness(session: Session, project: str, running: Collection[Member]) -> Readiness:
     """Ask the hosts of some services how to wait for them. Do that before they stop."""
     services = group_by_key((host, service) for service, host in running)
