@@ -18,6 +18,17 @@ watch = ProjectWatch("a")
 watch.observe_projects()
 print(json.dumps([a.line for a in watch.judge_projects({}, "abc", "c") if a.is_error]))
 """
+MONITOR_BESIDE_C = """\
+import json, sys
+from overweave.agent.model.probe_messages import Listing
+from overweave.agent.monitor.project_watch import ProjectWatch
+watch = ProjectWatch(sys.argv[1])
+watch.observe_projects()
+with open("/mnt/listing") as file:
+    others = {"c": Listing.decode(json.load(file))} if sys.argv[1] != "c" else {}
+errors = [a.line for a in watch.judge_projects(others, "abc") if a.is_error]
+print(json.dumps([Listing(versions=watch.versions), errors, watch.witnesses]))
+"""
 
 
 @pytest.fixture
@@ -32,6 +43,18 @@ def write_release(shop, version):
 
 def list_errors(hosts, away=()):
     return [f for f in tool.list_findings(tool.open_session(hosts, away)) if f.severity == "error"]
+
+
+def ask_monitors(shop):
+    """Return the errors of the monitors on c and a. The latter has the former's listing."""
+    listing, errors = [], {}
+    for host in (shop.c, shop.a):
+        host.engine.locate("/mnt/monitor.py").write_text(MONITOR_BESIDE_C)
+        host.engine.locate("/mnt/listing").write_text(json.dumps(listing))
+        host.do(f"{sys.executable} /mnt/monitor.py {host.name} > /mnt/found")
+        listing, errors[host.name], witnesses = json.loads(host.engine.locate("/mnt/found").read_text())
+    assert "c" in witnesses or not errors["a"]
+    return errors
 
 
 def find_command(finding):
@@ -64,7 +87,7 @@ def test_host_that_serves_an_old_release_is_red_for_only_that_service(shop, mean
     write_release(shop, 1)
     shop.type("up --place=api=a,c --place=queue=a,c")
     shop.type("up --skip-unreachable --force-recreate", shop.hosts[:2], "c")
-    assert not list_errors(shop.hosts)
+    assert (list_errors(shop.hosts), ask_monitors(shop)) == ([], {"a": [], "c": []})
 
     write_release(shop, 2)
     shop.type("up --skip-unreachable", shop.hosts[:2], "c")
@@ -74,5 +97,17 @@ def test_host_that_serves_an_old_release_is_red_for_only_that_service(shop, mean
     (found,) = list_errors(shop.hosts)
     assert (found.host, found.check) == ("c", "placement.behind")
     assert found.seen.startswith("it serves an old release of api of project shop")
+    line = "service api of project shop serves an old release on c: an update has skipped it"
+    assert ask_monitors(shop) == {"a": [line], "c": [line] * bool(meanwhile)}
     shop.type(find_command(found))
-    assert not tool.list_findings(tool.open_session(shop.hosts))
+    assert (tool.list_findings(tool.open_session(shop.hosts)), ask_monitors(shop)) == ([], {"a": [], "c": []})
+
+
+def test_monitor_that_has_missed_the_last_release_blames_no_host_that_has_it(shop):
+    write_release(shop, 1)
+    shop.type("up --place=api=a,c --place=queue=b --place=cache=b")
+    write_release(shop, 2)
+    shop.type("up --skip-unreachable", shop.hosts[:2], "c")
+    write_release(shop, 3)
+    shop.type("up --skip-unreachable", shop.hosts[1:], "a")
+    assert ask_monitors(shop)["a"] == []

@@ -18,7 +18,7 @@ from overweave.agent.model.labels import PROBE_LABEL, ROUTED_LABEL, SWARM_TASK_L
 from overweave.agent.model.policy import OVERWEAVE_LABELS, build_container_terms
 from overweave.agent.model.probe_messages import Listing
 from overweave.agent.model.record_json import is_ip
-from overweave.agent.model.records import UNKNOWN_PORTS, Endpoint, Published
+from overweave.agent.model.records import UNKNOWN_PORTS, Endpoint, Published, RunningVersion
 from overweave.agent.model.routed_config import BRIDGE
 from overweave.agent.probe.dns import RESOLVER
 from overweave.agent.probe.sender import Probe, send_probes
@@ -89,7 +89,7 @@ class Survey(NamedTuple):
     - ``expected``: what the network policy should allow and deny; None on a host without a policy.
     - ``subnets``: the subnets of each network that spans the fleet, after its id.
     - ``addresses``: those of the gateways and of all running containers, also the ones that are not probed.
-    - ``serving``: see `Listing`.
+    - ``serving``, ``versions``: see `Listing`.
     """
 
     containers: tuple[SurveyedContainer, ...] = ()
@@ -99,6 +99,7 @@ class Survey(NamedTuple):
     subnets: tuple[tuple[str, tuple[str, ...]], ...] = ()
     addresses: tuple[str, ...] = ()
     serving: tuple[str, ...] = ()
+    versions: tuple[RunningVersion, ...] = ()
 
     @property
     def listing(self) -> Listing:
@@ -107,6 +108,7 @@ class Survey(NamedTuple):
             tuple(endpoint for container in self.containers for endpoint in container.endpoints),
             tuple(port for container in self.containers for port in container.published),
             self.serving,
+            self.versions,
         )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .record_json import decode_records, require_array, validate_field
-from .records import Accept, Endpoint, Host, Published, Target
+from .records import Accept, Endpoint, Host, Published, RunningVersion, Target
 
 if TYPE_CHECKING:
     pass
@@ -14,22 +14,27 @@ if TYPE_CHECKING:
 class Listing(NamedTuple):
     """The container endpoints and published ports that a host reports to the other hosts.
 
-    ``serving`` is its `HostHealth.serving`, which monitors of formats 1 and 2 don't send.
+    ``serving`` is its `HostHealth.serving`, which monitors of formats 1 and 2 don't send. ``versions`` came
+    with format 4.
     """
 
     endpoints: tuple[Endpoint, ...] = ()
     published: tuple[Published, ...] = ()
     serving: tuple[str, ...] = ()
+    versions: tuple[RunningVersion, ...] = ()
 
     @classmethod
     def decode(cls, value: Any) -> Listing:
         """Build a listing from untrusted JSON data. Raises `ValueError`."""
-        is_older = isinstance(value, list) and len(value) == 2
-        endpoints, published, serving = require_array([*value, []] if is_older else value, 3)
+        is_older = isinstance(value, list) and len(value) in (2, 3)
+        endpoints, published, serving, versions = require_array(
+            [*value, [], []][:4] if is_older else value, 4
+        )
         return cls(
             decode_records(Endpoint, endpoints),
             decode_records(Published, published),
             validate_field("serving", (), serving),
+            decode_records(RunningVersion, versions),
         )
 
 

@@ -21,6 +21,7 @@ from .records import (
     Published,
     Result,
     Route,
+    RunningVersion,
     Target,
 )
 
@@ -30,7 +31,9 @@ if TYPE_CHECKING:
 
 FIELDS_IN_FORMAT_1: dict[type, int] = {Endpoint: 13, Result: 12}
 """Monitors of that format write so many fields, and accept no more."""
-R = TypeVar("R", Endpoint, Published, Result, Call, Hop, Route, LookupTrace, Accept, Host, Target)
+R = TypeVar(
+    "R", Endpoint, Published, Result, Call, Hop, Route, LookupTrace, Accept, Host, Target, RunningVersion
+)
 
 
 def encode_json_word(value: object) -> str:

@@ -88,6 +88,22 @@ class Published(NamedTuple):
     young: bool = False
 
 
+class RunningVersion(NamedTuple):
+    """A service that runs on a host. What the host does not know is empty.
+
+    - ``serial``: that of the host's `History`.
+    - ``version``, ``settings``: short digests of its `Version` there, and of what it was started with.
+    - ``images``: the `HostImage.content` of its containers.
+    """
+
+    project: str = ""
+    service: str = ""
+    serial: str = ""
+    version: str = ""
+    settings: str = ""
+    images: tuple[str, ...] = ()
+
+
 class Result(NamedTuple):
     """The result of one connectivity measurement, made from a container or from a host itself.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from typing import TYPE_CHECKING, TypedDict
 
 if TYPE_CHECKING:
@@ -157,6 +158,11 @@ def list_lineage(history: History) -> list[Release]:
         lineage.append(remaining.pop(number))
         number = lineage[-1]["before"]
     return lineage
+
+
+def digest_settings(settings: str, content: str) -> str:
+    """Return `Version.settings` for these fields of `Started`."""
+    return hashlib.sha256((settings + content).encode()).hexdigest()
 
 
 def describe_change(before: Version | None, after: Version | None) -> str:

@@ -4,7 +4,7 @@ Each host is the only authority for its own containers. A request is the line ``
 asks for a listing of at most this age. The answer is a line with its MAC, then the listing as JSON; null if
 the host's engine does not answer. The MACs prove the fleet's key, and that of an answer also its host.
 A monitor that reads format 2 begins its nonce with "2-", which one of format 1 ignores. One that also reads
-format 3, which adds the serving services, begins it with "2-3-".
+format 3, which adds the serving services, begins it with "2-3-", and for their versions with "2-3-4-".
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def answer_listing_request(
         return b""
     found = get_listing(int(seconds))
     fields = None if signed_part.startswith(b"2-") else FIELDS_IN_FORMAT_1[Endpoint]
-    parts = None if signed_part.startswith(b"2-3-") else 2
+    parts = 2 + signed_part.startswith(b"2-3-") + signed_part.startswith(b"2-3-4-")
     body = encode_json_word(
         found and ([endpoint[:fields] for endpoint in found.endpoints], *found[1:parts])
     ).encode()
@@ -67,7 +67,7 @@ def fetch_peer_listing(
 
     Raises `OSError`, and `ValueError` for an invalid answer.
     """
-    signed_part = f"2-3-{os.urandom(16).hex()} {seconds}".encode()
+    signed_part = f"2-3-4-{os.urandom(16).hex()} {seconds}".encode()
     deadline, data = time.monotonic() + timeout, bytearray()
     with socket.create_connection((host.inner_address, port), CONNECT_SECONDS) as sock:
         sock.sendall(signed_part + b" " + compute_mac(key, b"ask", signed_part) + b"\n")

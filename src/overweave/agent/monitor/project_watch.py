@@ -8,6 +8,7 @@ import time
 from typing import TYPE_CHECKING
 
 from overweave.agent.check.survey import ENGINE_SECONDS, ContainerSurveyor, Survey
+from overweave.agent.model.behind import judge_old_releases, list_skipped
 from overweave.agent.model.health import judge_disks, judge_project, list_unfinished
 from overweave.agent.model.homeless import GONE, SILENT, advise_on_homeless, judge_homeless
 from overweave.agent.model.host_health import (
@@ -23,12 +24,13 @@ from overweave.agent.model.members import find_set
 from overweave.agent.model.placement import STATE_FOLDER, ProjectRecord
 from overweave.agent.model.probe_messages import Listing
 from overweave.agent.model.record_format import describe_damage
-from overweave.agent.model.records import MAX_FIELD_ITEMS, MAX_TEXT_LENGTH, VISITS, Result
+from overweave.agent.model.records import MAX_FIELD_ITEMS, MAX_TEXT_LENGTH, VISITS, Result, RunningVersion
 from overweave.agent.model.redundancy import judge_redundancy, list_group_hosts, list_redundant_groups
 from overweave.agent.model.visit_health import judge_visits
 from overweave.agent.model.visits import YOUNG_SECONDS, Visit
 from overweave.agent.project.base.state import read_records
 from overweave.agent.project.health.observer import HealthObserver
+from overweave.agent.project.health.versions import list_running_versions
 from overweave.agent.project.visits.notes import MONITOR_FILE, TASKS_FILE, save_notes
 from overweave.agent.project.visits.repeats import VisitRepeater
 from overweave.agent.project.visits.visitor import Visitor
@@ -71,8 +73,8 @@ class ChangeExcuses:
 
 class ProjectWatch:
     """Observes and judges a host's projects. ``witnesses`` are the other hosts that the next round should
-    ask, because they may stand in for a sick replica, or share a set or a service with this one. ``visits``
-    have the answers that were last judged."""
+    ask, because they may stand in for a sick replica, share a set or a service with this one, or were
+    skipped by an update. ``visits`` have the answers that were last judged, and ``versions`` what runs."""
 
     def __init__(self, host: str, *, keeps_notes: bool = False) -> None:
         self.witnesses: list[str] = []
@@ -84,6 +86,7 @@ class ProjectWatch:
         self._visitor = Visitor(self._engine)
         self._visit_watch = VisitWatch(VisitRepeater(is_locked_for_change))
         self._containers: set[str] = set()
+        self.versions: tuple[RunningVersion, ...] = ()
         self._stamps: object = None
         self._records: dict[str, ProjectRecord] = {}
         self._damage: dict[str, str] = {}
@@ -101,19 +104,21 @@ class ProjectWatch:
 
     def survey_host(self) -> Survey:
         """Survey the host's containers, and observe the projects. Raises `EngineError`."""
-        return self._surveyor.survey()._replace(serving=self.observe_projects().serving[:MAX_FIELD_ITEMS])
+        survey, serving = self._surveyor.survey(), self.observe_projects().serving
+        return survey._replace(serving=serving[:MAX_FIELD_ITEMS], versions=self.versions[:MAX_FIELD_ITEMS])
 
     def observe_projects(self) -> HostHealth:
         """Look at the projects' containers, data and disks, and list their visits. Raises `EngineError`."""
         self._reload_changed_records()
         try:
-            health = HostHealth()
+            health, versions = HostHealth(), self.versions[:0]
             if self._records:
                 entries = self._engine.get("/containers/json?all=1")
                 self._containers = {entry["Id"] for entry in entries}
                 health = self._observer.observe(self._records, entries)
                 health = health._replace(visits=self._visitor.list_visits(self._records, entries, {}))
-            self._seen, self._seen_time = (self._records, health), time.monotonic()
+                versions = list_running_versions(self._engine, self._records, entries)
+            self._seen, self.versions, self._seen_time = (self._records, health), versions, time.monotonic()
         except (EngineError, OSError, LookupError, TypeError, ValueError) as e:
             if time.monotonic() - self._seen_time > BLIND_SECONDS:
                 raise EngineError(f"the projects can't be examined: {e}") from e
@@ -142,16 +147,27 @@ class ProjectWatch:
             ailments += judge_project(project, record, health, serving)
             ailments += self._judge_record(project, record, members, silent, serving)
             ailments += judge_groups(project, record, {**serving, self._host: health.serving}, self.witnesses)
+            ailments += self._judge_releases(project, record, others)
         ailments += self._judge_visits(health)
         witnesses = (
             *_iter_witnesses(ailments, records, serving),
             *_iter_fellow_hosts(records),
             *_iter_stand_ins(records, silent),
+            *(host for record in records.values() for host in _list_suspects(record)),
         )
         self.witnesses = [*dict.fromkeys(witnesses)][: 2 * MAX_ASKED_HOSTS]
         changing = [name for name, record in records.items() if _is_changing(record)]
         is_locked = any(ailment.is_error for ailment in ailments) and is_locked_for_change()
         return self._excuses.excuse_errors(ailments, changing, time.monotonic(), is_locked=is_locked)
+
+    def _judge_releases(
+        self, project: str, record: ProjectRecord, others: Mapping[str, Listing]
+    ) -> list[Ailment]:
+        running = {host: others[host].versions for host in _list_suspects(record) if host in others}
+        running[record["host"]] = self.versions
+        return [
+            found for _, found in judge_old_releases(project, record["placement"], record["history"], running)
+        ]
 
     def _judge_visits(self, health: HostHealth) -> list[Ailment]:
         starting = {c.id for c in health.containers if c.uptime < YOUNG_SECONDS and not c.has_crashed}
@@ -180,6 +196,15 @@ class ProjectWatch:
         for ailment in judge_homeless(project, placement, absences):
             advice = advise_on_homeless(project, placement, ailment.service, absences, heard)
             yield ailment._replace(problem=f"{ailment.problem}; {advice}")
+
+
+def _list_suspects(record: ProjectRecord) -> list[str]:
+    """Return the skipped hosts that this one asks in each round, since they don't know what they have missed.
+    Only a few of a project's hosts ask."""
+    skipped = [*dict.fromkeys(host for _, host in list_skipped(record["placement"]))]
+    placed = sorted({host for hosts in record["placement"]["services"].values() for host in hosts})
+    asking = [host for host in placed if host not in skipped] or placed
+    return skipped[:MAX_ASKED_HOSTS] if record["host"] in asking[:MAX_ASKED_HOSTS] else []
 
 
 def _iter_stand_ins(records: Mapping[str, ProjectRecord], silent: Collection[str]) -> Iterator[str]:

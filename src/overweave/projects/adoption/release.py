@@ -8,10 +8,9 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from overweave.agent.model.placement import ROOT
-from overweave.agent.model.releases import Version
+from overweave.agent.model.releases import Version, digest_settings
 from overweave.agent.model.shipping import READ_ONLY, WRITABLE
 from overweave.agent.project.base.state import parse_time
-from overweave.agent.project.releases.snapshots import digest_settings
 from overweave.core.compose import ComposeSource
 from overweave.core.grouping import group_by_key
 from overweave.inventory.compose.text import ComposeError

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from overweave.agent.model.releases import digest_settings
 from overweave.agent.model.shipping import CONTROL, find_affected
 from overweave.agent.project.files.shipping import compare_files
-from overweave.agent.project.releases.snapshots import digest_settings
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import OverweaveError
 from overweave.fleet.session import Session

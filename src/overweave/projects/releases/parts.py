@@ -9,9 +9,8 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from overweave.agent.model.releases import History, Version, describe_change
+from overweave.agent.model.releases import History, Version, describe_change, digest_settings
 from overweave.agent.model.shipping import ABSENT
-from overweave.agent.project.releases.snapshots import digest_settings
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import Refused
 from overweave.core.grouping import group_by_key

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from overweave.agent.project.releases.snapshots import digest_settings
+from overweave.agent.model.releases import digest_settings
 from overweave.core.errors import Refused
 from overweave.projects.survey.facts import States, find_placement
 

@@ -5,7 +5,7 @@ import hmac
 from overweave.agent.model.policy import build_container_terms
 from overweave.agent.model.probe_messages import Listing
 from overweave.agent.model.record_json import encode_json_word, load_json_text
-from overweave.agent.model.records import Endpoint, Result
+from overweave.agent.model.records import Endpoint, Result, RunningVersion
 from overweave.agent.monitor.peers import answer_listing_request
 from overweave.agent.monitor.state import MonitorState
 from overweave.agent.routed.policy_digests import TermDigests
@@ -25,11 +25,14 @@ def test_older_monitor_is_sent_container_list_without_fields_added_later():
     assert Listing.decode(sent) == Listing((known,))
 
 
-def test_only_a_monitor_of_format_3_is_sent_the_serving_services():
-    for nonce, expected in ((b"2-00ff 9", [[], []]), (b"2-3-00ff 9", [[], [], ["shop/web"]])):
+def test_each_monitor_is_sent_only_the_parts_of_its_format():
+    listing = Listing(serving=("shop/web",), versions=(RunningVersion("shop", "web", "3", images=("i",)),))
+    for prefix, parts in ((b"2-", 2), (b"2-3-", 3), (b"2-3-4-", 4)):
+        nonce = prefix + b"00ff 9"
         request = nonce + b" " + hmac.digest(OLD_KEY, b"ask\0" + nonce, "sha256").hex().encode() + b"\n"
-        answer = answer_listing_request(OLD_KEY, "web1", lambda _: Listing(serving=("shop/web",)), request)
-        assert load_json_text(answer.partition(b"\n")[2]) == expected
+        answer = answer_listing_request(OLD_KEY, "web1", lambda _: listing, request)
+        sent = load_json_text(answer.partition(b"\n")[2])
+        assert (len(sent), Listing.decode(sent)) == (parts, Listing(*listing[:parts]))
 
 
 def test_state_written_by_older_monitor_version_is_decoded():

@@ -13,7 +13,7 @@ import stat
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.mount_paths import get_relocated_paths, is_within
-from overweave.agent.model.releases import HostVersion
+from overweave.agent.model.releases import HostVersion, digest_settings
 from overweave.agent.model.shipping import (
     SPECIAL,
     SavedFile,
@@ -107,11 +107,6 @@ def _save_file(project: HostProject, path: str, mounts: list[str], store: Conten
             send_frame(NOTE, f"warning: {path} was changed on this host, and the release keeps it as it is")
     mode = shipped.mode if is_regular or signature == shipped.signature else stat.S_IMODE(info.st_mode)
     return SavedFile(signature, mode, info.st_uid, info.st_gid)
-
-
-def digest_settings(settings: str, content: str) -> str:
-    """Return `Version.settings` for these fields of `Started`."""
-    return hashlib.sha256((settings + content).encode()).hexdigest()
 
 
 def digest_mounted_files(project: HostProject, service: str, signatures: Mapping[str, str]) -> str:
