@@ -14,6 +14,7 @@ from overweave.cli.execution.options import CHANGING
 from overweave.cli.execution.progress import Progress
 from overweave.cli.execution.runner import TaskRun
 from overweave.core.errors import OverweaveError, Refused
+from overweave.operations.down import Removal, TakeDown
 from overweave.operations.maintenance import Reboot
 from overweave.operations.questions import make_question
 from overweave.operations.services import StopProjectServices
@@ -45,6 +46,10 @@ def servers(project_hosts, tmp_path):
 
 def plan_stop(servers, *services, **more):
     return propose(servers, StopProjectServices, services=services, **more).plan
+
+
+def plan_down(servers, *services, **more):
+    return propose(servers, TakeDown, names=("shop",), removal=Removal(False, False, False, ""), **more).plan
 
 
 def test_member_whose_server_has_died_is_replaced_first(servers):
@@ -106,7 +111,11 @@ def test_stop_risks_a_quorum_unless_it_takes_one_member_or_all(servers):
     assert list_dangers(plan_stop(servers, away=["c"])) == []
 
 
-@pytest.mark.parametrize("plan_task", [plan_restart, plan_stop])
+def test_down_on_all_hosts_risks_no_quorum_also_if_one_is_skipped(servers):
+    assert [list_dangers(plan_down(servers, away=away)) for away in ([], ["c"])] == [[], []]
+
+
+@pytest.mark.parametrize("plan_task", [plan_restart, plan_stop, plan_down])
 def test_only_its_own_option_lets_a_run_on_one_host_stop_a_member(servers, plan_task):
     servers.hosts = [servers.b]
     question, session = make_question(plan_task(servers, "m2")), tool.open_session(servers.hosts)

@@ -13,10 +13,11 @@ from overweave.core.protocols import Activity
 from overweave.deploy.declared.run import apply_networks
 from overweave.deploy.declared.selection import NetworkSelection
 from overweave.fleet.session import Session
+from overweave.projects.daily.control import plan_waits_before_stop
 from overweave.projects.daily.down import list_absent_hosts, plan_down
 from overweave.projects.daily.leaving import Leaving, plan_leaving, survey_leaving
 from overweave.projects.daily.one_offs import survey_one_offs
-from overweave.projects.survey.facts import States
+from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.steps import Plan, Stage, make_plan
 
 from .model import NO_AFTERCARE, Applied, Confirm, Proposal
@@ -130,6 +131,8 @@ def _plan_removal(
     one_offs = survey_one_offs(session, projects)
     stages: list[Stage] = []
     for name, states in own.items():
+        if not (placement := find_placement(states))["is_down"]:
+            stages += plan_waits_before_stop(session, name, states, placement["services"])
         stages += plan_down(
             name,
             states,

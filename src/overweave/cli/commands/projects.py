@@ -12,7 +12,7 @@ from queue import SimpleQueue
 from invoke.exceptions import Exit
 
 from overweave.cli.execution.executor import FleetContext, cluster_task
-from overweave.cli.execution.options import CHANGING, CHANGING_NETWORK, HOSTS, READING, Options
+from overweave.cli.execution.options import CHANGING, HOSTS, READING, RESTARTING_NETWORK, Options
 from overweave.cli.execution.projects import PROJECT_HELP, Selection
 from overweave.cli.execution.runner import start_run
 from overweave.cli.execution.running_projects import (
@@ -266,7 +266,7 @@ def data(
 )
 def down(
     c: FleetContext,
-    options: Options = CHANGING_NETWORK,
+    options: Options = RESTARTING_NETWORK,
     compose: list[str] | None = None,
     project: str = "",
     env_file: list[str] | None = None,

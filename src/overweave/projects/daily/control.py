@@ -85,7 +85,7 @@ def _list_retried(session: Session, host: str, state: HostState) -> list[str]:
     return answer.stdout.split()
 
 
-def _plan_fellow_waits(
+def plan_waits_before_stop(
     session: Session, project: str, states: States, stopped: Collection[str]
 ) -> Iterator[Stage]:
     """Yield the waits for the sets that lose some members. Whoever names all services of a set, and all its
@@ -101,7 +101,7 @@ def _plan_fellow_waits(
 
 def plan_stop(session: Session, project: str, states: States, named: Collection[str]) -> Iterator[Stage]:
     """Yield the stages that stop services, in the reverse order of their start."""
-    yield from _plan_fellow_waits(session, project, states, _list_in_order(states, named))
+    yield from plan_waits_before_stop(session, project, states, _list_in_order(states, named))
     retried = session.each(states, lambda host: _list_retried(session, host, states[host])).all()
     remote = RemoteProject(project)
     for name in reversed(_list_in_order(states, named)):
