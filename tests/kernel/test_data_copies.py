@@ -100,6 +100,16 @@ def test_name_of_the_member_says_cluster_and_separate_data_says_copies(site):
     assert site.list_sets(f"{TWO} --place=db=a,b", separate_data=("web",)) == [["db"]]
 
 
+def test_name_of_the_member_in_a_mounted_script_needs_the_printed_option_and_then_has_its_value(site):
+    """Other services may mount the same script, so it is no word on this one."""
+    site.write_services(web={"image": "app", "volumes": ["uploads:/uploads", "./start:/start:ro"]})
+    (site.folder / "start").write_text("exec serve --name $OVERWEAVE_MEMBER")
+    options = list_remedies(site.read_refusal(TWO).hint)[1]
+    site.type(shlex.join(add_options(TWO.split(), options)))
+    names = [site.find(host, "web").config["environment"]["OVERWEAVE_MEMBER"] for host in (site.a, site.b)]
+    assert names == ["web-1", "web-2"]
+
+
 def test_option_never_takes_a_member_out_of_its_set(site):
     site.write_services(web=UPLOADS, first=UPLOADS | {"volumes": ["other:/uploads"]})
     assert "`members: [[first, web]]`" in site.read_refusal(TWO).hint
