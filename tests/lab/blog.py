@@ -226,3 +226,42 @@ class Blog(Project):
     def _await_call(self):
         now = time.time()
         wait_for(lambda: any(call.began > now for call in self._list_calls()), 60, "a call of the visitor")
+
+
+STAND_IN_PAGE = """\
+#!/bin/sh
+{check}
+posts=$(wget -qO- http://db/$WORDPRESS_DB_NAME) || fail "no database"
+printf 'Content-Type: text/html\\r\\n\\r\\n%s<p>release {number}</p>' "$posts"
+"""
+FAIL = """fail() { echo "$1" >&2; printf 'Status: 500 Internal Server Error\\r\\n\\r\\n'; exit; }"""
+
+
+class StandInBlog(Blog):
+    """The same project and nginx, with busybox's web server in the places of WordPress and MariaDB."""
+
+    images = (STOCK,)
+
+    def make_compose_file(self):
+        database = "image: IMAGE\n    command: httpd -f -h /var/lib/mysql\n    stop_signal: KILL"
+        return COMPOSE.replace(f"image: {MARIADB.name}", database)
+
+    def write_release(self, number, *, throws=False, migration=""):
+        check = FAIL + ("\nfail 'no prices'" if throws else "")
+        command = json.dumps(["sh", "-ec", f"{migration}\nexec httpd -f -h /{SITE}"])
+        self.write(
+            {
+                "wordpress/index.cgi": STAND_IN_PAGE.format(check=check, number=number),
+                "wordpress/Dockerfile": f"FROM IMAGE\nCOPY index.cgi /{SITE}/cgi-bin/\nSTOPSIGNAL KILL\n"
+                f"CMD {command}\n",
+            }
+        )
+        (self.folder / "wordpress/index.cgi").chmod(0o755)
+
+    def install(self):
+        self.on(3, "docker exec blog-db touch /var/lib/mysql/wordpress")
+
+    def publish(self, word):
+        self.on(3, f"docker exec blog-db sh -c 'echo {word} >> /var/lib/mysql/wordpress'")
+        self.on(2, f"docker exec blog-wordpress sh -c 'printf {word} > {UPLOADS}/{word}.txt'")
+        return f"/wp-content/uploads/{word}.txt"

@@ -6,8 +6,8 @@ import re
 import shlex
 
 import pytest
-from tests.lab.blog import UPLOADS, VARIABLES, Blog
-from tests.lab.marks import CURRENT
+from tests.lab.blog import UPLOADS, VARIABLES, Blog, StandInBlog
+from tests.lab.marks import CURRENT, mark_long
 from tests.lab.projects import create_project_bed
 
 pytestmark = pytest.mark.lab
@@ -74,3 +74,11 @@ def test_broken_releases_of_wordpress_are_undone_with_uploads_and_posts_kept(bac
         uploads["plums"] = blog.publish("plums")
         release_wrong_setting(blog, 2, uploads)
         release_code_that_rewrites_uploads_and_throws(blog, 2, uploads)
+
+
+@pytest.mark.parametrize("backend", ["swarm", *mark_long("routed")])
+def test_broken_release_of_a_site_with_uploads_is_undone(backend, tmp_path):
+    with create_project_bed(CURRENT, tmp_path) as bed:
+        blog = StandInBlog(bed)
+        blog.start(f"--backend={backend}")
+        release_code_that_throws(blog, 1, {"apples": blog.publish("apples")})
