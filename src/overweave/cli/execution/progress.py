@@ -22,13 +22,15 @@ from .timeline import Timeline
 
 MAX_LINE_LENGTH = 2000
 CLOCK_WIDTH = 9
+REPEAT_SECONDS = 60
+"""A log needs a sign of life: some CI services end a job that is silent."""
 
 
 class Progress:
     """A callback that prints progress messages on stderr, each with its host and the seconds since the
     start.
 
-    On a terminal, each `Activity` replaces the one before.
+    On a terminal, each `Activity` replaces the one before. Elsewhere, its repetitions are left out.
     --quiet and --verbose decide how much is printed. The attribute ``also`` is a hook that receives every
     host and message, even with --quiet.
     """
@@ -43,6 +45,7 @@ class Progress:
         self._status = get_status_line() if terminal.is_brief(sys.stderr) else None
         self._last_message, self._same_hosts = "", list[str]()
         self._warnings: set[tuple[str, str]] = set()
+        self._last_line, self._last_printed = ("", ""), 0.0
 
     def __call__(self, host: str, what: str) -> None:
         if what.startswith("warning"):
@@ -86,6 +89,10 @@ class Progress:
         with self._lock:
             if self._status and self._update_status(self._status, host, message):
                 return
+            is_repeated = isinstance(message, Activity) and (host, message) == self._last_line
+            if is_repeated and self.seconds - self._last_printed < REPEAT_SECONDS:
+                return
+            self._last_line, self._last_printed = (host, message), self.seconds
             line = self._render_line(host, message)
             self._console.print(
                 terminal.HangingLine(line, CLOCK_WIDTH + 2) if self._console.is_terminal else line

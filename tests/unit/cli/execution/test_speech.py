@@ -11,7 +11,7 @@ import pytest
 from overweave.cli.execution.executor import OUTPUT_OPTIONS, ClusterTask, FleetContext, cluster_task
 from overweave.cli.execution.progress import Progress
 from overweave.cli.shell.collection import collect
-from overweave.core.protocols import CallRecord
+from overweave.core.protocols import Activity, CallRecord
 
 CONTEXT = FleetContext(fabric.Config(), task_name="it", host_names=(), remainder="", own_ssh_config=False)
 
@@ -69,3 +69,15 @@ def test_progress_line_keeps_space_between_long_host_label_and_message(capsys):
     Progress()("host1 -> host2", "warning: packets get lost")
     output = capsys.readouterr().err.partition(" s  ")[2]
     assert output == "host1 -> host2 warning: packets get lost\n"
+
+
+def test_activity_that_goes_on_is_printed_once_without_a_terminal(capsys):
+    progress = Progress()
+    for message in (*[Activity("waiting")] * 8, "done", "done", Activity("waiting")):
+        progress("host1", message)
+    assert [line.split()[-1] for line in capsys.readouterr().err.splitlines()] == [
+        "waiting",
+        "done",
+        "done",
+        "waiting",
+    ]
