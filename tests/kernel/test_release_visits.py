@@ -32,6 +32,7 @@ def plan_release(shop, listening):
     """Return the steps of an `up` beside a site that answers. No process listens on these hosts."""
     planned = tool.plan_words(shop.hosts, shop.folder, "--drain=0")
     (project,) = planned.projects
+    listening = {name: {"80": []} for name in listening}
     states = {host: replace(state, listening=listening) for host, state in project.states.items()}
     visits = VisitsAround(None)
     visits.before = {"a": [SITE._replace(answer=Answer(200))]}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shlex
-import time
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -33,9 +32,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(f"{os.environ['TEXT']} for {self.headers['X-Name']}".encode())
 
-time.sleep(float(os.environ["DELAY"]))
-port = 3001 if os.environ["TEXT"] == "elsewhere" else 3000
-http.server.ThreadingHTTPServer(("", port), Handler).serve_forever()
+with http.server.HTTPServer(("", 3001), Handler) if os.environ["TEXT"] == "migrating" else open(os.devnull):
+    time.sleep(float(os.environ["DELAY"]))
+http.server.ThreadingHTTPServer(("", int(os.environ["LISTEN"])), Handler).serve_forever()
 """
 NGINX = """\
 user root root; pid /tmp/pid; error_log stderr; events {}
@@ -55,7 +54,7 @@ services:
     <<: *stock
     command: python3 /app.py
     volumes: ["./app.py:/app.py:ro"]
-    environment: {{TEXT: $TEXT, DELAY: "${{DELAY:-0}}", DB_PASSWORD: {SECRET}}}
+    environment: {{TEXT: $TEXT, DELAY: $DELAY, LISTEN: $LISTEN, DB_PASSWORD: {SECRET}}}
   proxy:
     <<: *stock
     command: [nginx, -c, /site/nginx.conf, -g, "daemon off;"]
@@ -87,8 +86,8 @@ class Shop(Project):
         private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, plain)
         self.write({"site/site.pem": (private + certificate.public_bytes(pem)).decode()})
 
-    def write_release(self, text, delay=0):
-        self.write({".env": f"TEXT={text}\nDELAY={delay}\n"})
+    def write_release(self, text, delay=0, port=3000):
+        self.write({".env": f"TEXT={text}\nDELAY={delay}\nLISTEN={port}\n"})
 
     def list_visits(self, visits, **more):
         entry = {"file": str(self.folder), "visits": visits}
@@ -96,7 +95,7 @@ class Shop(Project):
 
     def run(self, *words):
         ran = self.bed.fab(*words)
-        print(f"$ overweave {shlex.join(words)}: {ran.status}", ran.err[-500:], ran.out[-1500:], sep="\n")
+        print(f"$ overweave {shlex.join(words)}: {ran.status}", ran.err[-2500:], ran.out[-1500:], sep="\n")
         assert SECRET not in ran.out + ran.err
         return ran
 
@@ -166,19 +165,33 @@ def test_broken_site_stays_red_until_its_rollback_and_no_other_port_gets_a_byte(
     assert shop.check() == {("visits.answer", "error")}
 
 
-def test_release_that_breaks_an_unlisted_site_is_undone(shop):
+def measure_verdict(failed):
+    """Return the seconds from the first visit of a release to its failure, by the lines of progress."""
+    marks = ("visit the sites before the release", "the release of app fails")
+    began, ended = (float(re.search(rf"([\d.]+) s .*{mark}", failed.err)[1]) for mark in marks)
+    return ended - began
+
+
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_release_that_breaks_an_unlisted_site_is_undone(shop, backend):
     shop.write_files(SHOP)
+    shop.list_visits(None, backend=backend)
     shop.run("up", "--yes", "--place=app=host2").ok()
-    for text, timeout, answer in (("broken", 600, "answers 500"), ("elsewhere", 5, "answers 502")):
-        shop.write_release(text)
-        began = time.monotonic()
-        failed = shop.run("up", "--yes", f"--timeout={timeout}")
-        assert (failed.status, answer in failed.said, "is back at release 1" in failed.said) == (
-            5,
-            True,
-            True,
-        )
-        assert time.monotonic() - began < 90
+    for text, port, words in (
+        ("broken", 3000, "answers 500: app | "),
+        ("two", 3001, "answers 502; app listens at port 3001, as LISTEN says, and no longer at 3000"),
+    ):
+        shop.write_release(text, port=port)
+        failed = shop.run("up", "--yes")
+        assert failed.status == 5
+        assert words in " ".join(failed.said.split())
+        assert "is back at release 1" in failed.said
+        assert measure_verdict(failed) < 20
+        assert failed.err.count("waiting up to 10 s") == 1
+
+    # Its temporary server has the port that was wrong before.
+    shop.write_release("migrating", delay=30)
+    assert "app listens at port 3001, and no longer at 3000" in shop.run("up", "--yes").ok().err
     assert shop.check() == set()
 
 
@@ -194,13 +207,15 @@ def test_migration_of_three_minutes_is_not_undone(shop, status):
     assert f'" {status} ' in shop.on(1, "docker logs shop-proxy-1 2>&1")
 
 
-def test_visits_reach_each_new_replica_behind_a_sticky_proxy(shop):
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_visits_reach_each_new_replica_behind_a_sticky_proxy(shop, backend):
     replicas = """\
     healthcheck: {test: "wget -qO- 127.0.0.1:3000/health", interval: 2s}
   proxy:
 """
     compose = SHOP.replace("  proxy:\n", replicas).replace(':/app.py:ro"', ':/app.py:ro", "/marks:/marks:ro"')
     shop.write_files(compose)
+    shop.list_visits(None, backend=backend)
     sticky = NGINX.replace(
         "  server {", "  upstream apps { hash $remote_addr; server app:3000; }\n  server {"
     )
@@ -281,7 +296,7 @@ def test_change_that_breaks_the_site_of_another_project_is_undone(shop):
     shop.write_release("broken")
     failed = shop.run("up", "--yes", "--timeout=15")
     assert failed.status == 5
-    assert "service proxy of project edge no longer serves visitors" in failed.said
+    assert "release of app fails, because project edge no longer serves visitors" in failed.said
     assert "app | KeyError: PRICES" in failed.said
     assert "shop is back at release" in failed.said
     shop.write_release("two")

@@ -5,7 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from overweave.agent.model.visits import BEFORE_SWITCH, Answer, Visit
-from overweave.projects.visits.breakage import ReleaseVisits, StandbyJudge
+from overweave.agent.project.containers.port_settings import PortMove
+from overweave.projects.visits.breakage import ReleaseVisits, Servers, StandbyJudge
 from overweave.projects.visits.rounds import SiteCheck
 
 SITE = Visit("shop", "proxy", "shop-proxy-1", "id", "0.0.0.0", 80, 80, "http", has_answered=True)
@@ -21,7 +22,7 @@ class Clock:
         self.now += seconds
 
 
-def make_visits(status_at, before=200, started_at=0, projects=("shop",)):
+def make_visits(status_at, before=200, started_at=0, projects=("shop",), moves=(), started=("app",)):
     """Return the visits of a release, to a site whose status depends on the time, and their clock."""
     clock = Clock()
 
@@ -35,7 +36,8 @@ def make_visits(status_at, before=200, started_at=0, projects=("shop",)):
     fleet = SimpleNamespace(check=SimpleNamespace(accept=()))
     session = SimpleNamespace(clock=clock, fleet=fleet, progress=lambda host, line: None)
     check = ScriptedCheck(session, {}, before={"a": [SITE._replace(answer=Answer(before))]}, seconds=600)
-    return ReleaseVisits(check, projects, lambda: clock.now < started_at), clock
+    check.started, moves = [("shop", name) for name in started], [("shop", move) for move in moves]
+    return ReleaseVisits(check, projects, lambda: Servers(clock.now < started_at, moves)), clock
 
 
 @pytest.mark.parametrize(
@@ -55,6 +57,34 @@ def test_only_a_steady_500_of_a_started_release_ends_it_early(status_at, started
     visits, clock = make_visits(status_at, started_at=started_at)
     assert bool(visits.find_breakage(lambda: None)) == is_broken
     assert seconds <= clock.now <= seconds + 3
+
+
+MOVE = PortMove("app", 3000, 3001, "PORT")
+
+
+@pytest.mark.parametrize(
+    ("status", "move", "options", "seconds"),
+    [
+        (502, MOVE, {}, 10),
+        (0, PortMove("proxy", 80, 81, "PORT"), {"started": ["proxy"]}, 10),
+        (502, MOVE, {"started_at": 100}, 110),
+        (502, MOVE._replace(setting=""), {}, 600),
+        (502, MOVE, {"started": ["app", "proxy"]}, 600),
+        (503, MOVE, {}, 600),
+        (0, MOVE, {}, 600),
+        (0, PortMove("proxy", 9100, 9101, "METRICS"), {"started": ["proxy"]}, 600),
+    ],
+)
+def test_closed_port_ends_a_release_early_if_its_server_was_told_another(status, move, options, seconds):
+    visits, clock = make_visits(lambda now: status, moves=[move], **options)
+    assert visits.find_breakage(lambda: None).headline.endswith(f"and no longer at {move.old}")
+    assert seconds <= clock.now <= seconds + 3
+
+
+def test_headline_names_what_was_released_and_not_the_proxy():
+    assert make_visits(lambda now: 500)[0].find_breakage(lambda: None).headline == (
+        "the release of app fails, because project shop no longer serves visitors: http://a/ answers 500"
+    )
 
 
 @pytest.mark.parametrize("options", [{"before": 502}, {"projects": ("blog",)}])

@@ -97,7 +97,7 @@ def list_logged(visit, logging=(), started=(), projects=None):
 def test_logs_are_those_of_the_proxy_and_of_the_services_that_it_probably_calls():
     assert list_logged(BROKEN) == ["proxy"]
     assert list_logged(BROKEN, SERVICES) == ["proxy", "app", "db"]
-    assert list_logged(BROKEN, ["worker"], started=["db"]) == ["proxy", "worker", "db"]
+    assert list_logged(BROKEN, ["worker"], started=["db"]) == ["db", "proxy", "worker"]
     assert list_logged(BROKEN._replace(answer=Answer(problem="refuses the connection")), SERVICES) == [
         "proxy"
     ]

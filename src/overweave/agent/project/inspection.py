@@ -31,10 +31,10 @@ from overweave.agent.project.base.state import (
 )
 from overweave.agent.project.comparison.recording import compare_project, complete_shapes
 from overweave.agent.project.containers.evidence import read_last_words
+from overweave.agent.project.containers.port_settings import survey_named_ports
 from overweave.agent.project.containers.ports import (
     describe_holder,
     find_port_holders,
-    is_listening,
     list_missing_addresses,
 )
 from overweave.agent.project.containers.reliance import inspect_reliance
@@ -92,7 +92,7 @@ class ProjectReport(NeedsReport):
     machine: str
     proxy_exemptions: list[str] | None
     has_new_facts: bool
-    listening: list[str]
+    listening: Mapping[str, Mapping[str, Sequence[str]]]
     definitions: dict[str, Any]
     drain: Drain | None
     has_files: bool
@@ -190,11 +190,11 @@ def inspect_project(
         "machine": os.uname().machine,
         "proxy_exemptions": read_proxy_exemptions(ENVIRONMENT["HOME"]),
         "has_new_facts": record != before,
-        "listening": [
-            get_label(e, "service")
+        "listening": {
+            get_label(e, "service"): ports
             for e in entries
-            if e["State"] == "running" and is_listening(project, e["Id"])
-        ],
+            if e["State"] == "running" and (ports := survey_named_ports(project, e["Id"]))
+        },
         "definitions": json.loads(project.render_files()) if renders else {},
         "drain": read_drain(project),
         "has_files": bool(project.manifest),

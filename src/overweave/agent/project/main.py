@@ -98,7 +98,7 @@ from overweave.agent.project.services.requests import (
 )
 from overweave.agent.project.services.restore import restore_backup
 from overweave.agent.project.visits.requests import list_logging, read_logs, visit_sites
-from overweave.agent.project.visits.starting import is_any_starting
+from overweave.agent.project.visits.starting import survey_starts
 
 from .inspection import inspect_project, survey_projects
 
@@ -115,7 +115,7 @@ READING: tuple[Any, ...] = (
     list_failing_containers,
     visit_sites,
     list_logging,
-    is_any_starting,
+    survey_starts,
     read_logs,
     read_stop_hooks,
     read_labels,

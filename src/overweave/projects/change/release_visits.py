@@ -6,7 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from functools import partial
 
-from overweave.agent.project.visits.starting import FINISHED, LISTENED, NEW, is_any_starting
+from overweave.agent.project.containers.port_settings import PortMove
+from overweave.agent.project.visits.starting import FINISHED, LISTENED, NEW, Starts, survey_starts
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.fleet.session import Session
@@ -16,7 +17,7 @@ from overweave.projects.releases.steps import EndRelease
 from overweave.projects.steps.base import ProjectStep
 from overweave.projects.steps.services import RevisitServices, StartServices, choose_wait
 from overweave.projects.survey.facts import survey_fleet
-from overweave.projects.visits.breakage import ReleaseVisits, StandbyJudge
+from overweave.projects.visits.breakage import ReleaseVisits, Servers, StandbyJudge
 from overweave.remote.steps import Plan, Stage, Step
 from overweave.remote.steps.context import StepContext
 
@@ -38,13 +39,14 @@ class RequireSites(ProjectStep):
             for step in self.watches:
                 step.run(context)
 
+        began = context.clock.monotonic()
         if not (found := self.visits.find_breakage(watch_containers)):
             return
         check = self.visits.check
         check.projects = survey_fleet(check.session)[0]
-        (finding,) = check.explain_troubles([found.trouble])
+        (finding,) = check.explain_troubles([found.trouble], context.clock.monotonic() - began)
         details = "".join(f"\n    {line}" for line in finding.log)
-        message = finding.seen + (details and f":{details}")
+        message = found.headline + (details and f":{details}")
         raise OverweaveError(message, host=found.trouble.host, hint=found.hint)
 
 
@@ -162,20 +164,28 @@ class _VisitPlanner:
         )
         neighbours = {name for project in projects for name in list_neighbours(project)}
         return ReleaseVisits(
-            check, neighbours, partial(_is_any_starting, self.session, [*self.projects.values()])
+            check, neighbours, partial(_survey_servers, self.session, [*self.projects.values()])
         )
 
 
-def _is_any_starting(session: Session, projects: Sequence[ProjectPlan]) -> bool:
-    """Return whether some server of a change may still be starting, or its host does not say."""
+def _survey_servers(session: Session, projects: Sequence[ProjectPlan]) -> Servers:
+    """Ask the hosts how far the servers of a change are. Those of one that does not say may be starting."""
     habits = {p.name: {name: _find_habit(p, name) for name in list_servers(p)} for p in projects}
+    ports = {p.name: {n: at for s in p.states.values() for n, at in s.listening.items()} for p in projects}
 
-    def ask_host(host: str) -> bool:
+    def ask_host(host: str) -> dict[str, Starts]:
         own = (p for p in projects if any(host in p.hosts[name] for name in habits[p.name]))
-        return any(p.bundle.remote.call(session, host, is_any_starting, habits[p.name]) for p in own)
+        return {
+            p.name: p.bundle.remote.call(session, host, survey_starts, habits[p.name], ports[p.name])
+            for p in own
+        }
 
     outcome = session.each(session.fleet.names, ask_host)
-    return bool(outcome.errors) or any(outcome.values.values())
+    answers = [pair for found in outcome.values.values() for pair in found.items()]
+    return Servers(
+        bool(outcome.errors) or any(starts["is_starting"] for _, starts in answers),
+        [(project, PortMove(*row)) for project, starts in answers for row in starts["moves"]],
+    )
 
 
 def _find_habit(project: ProjectPlan, name: str) -> str:

@@ -38,6 +38,10 @@ class Suspect(NamedTuple):
     host: str
     container: ServiceContainer
 
+    @property
+    def service(self) -> tuple[str, str]:
+        return self.container.project, self.container.service
+
 
 def list_suspects(trouble: Trouble, projects: Mapping[str, States]) -> list[Suspect]:
     """Return a container of the service behind a visit, and of each that it may call: those that start before
@@ -66,13 +70,14 @@ def pick_suspects(
     visit: Visit, suspects: Sequence[Suspect], logging: Collection[str], started: Collection[tuple[str, str]]
 ) -> list[Suspect]:
     """Return the suspects whose logs are shown: the service behind a visit, those whose containers are
-    ``logging`` just now, and those that the run has ``started``."""
+    ``logging`` just now, and those that the run has ``started``, which come first."""
 
     def weigh(suspect: Suspect) -> tuple[bool, bool, bool]:
-        service = suspect.container.project, suspect.container.service
+        service = suspect.service
         return service == (visit.project, visit.service), suspect.container.id in logging, service in started
 
-    return sorted((s for s in suspects if any(weigh(s))), key=weigh, reverse=True)[:MAX_SUSPECTS]
+    picked = sorted((s for s in suspects if any(weigh(s))), key=weigh, reverse=True)[:MAX_SUSPECTS]
+    return sorted(picked, key=lambda suspect: suspect.service not in started)
 
 
 def _iter_containers(states: States, service: str, trouble: Trouble) -> Iterator[Suspect]:

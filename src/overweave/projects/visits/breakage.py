@@ -6,11 +6,14 @@ import threading
 import time
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from overweave.agent.model.visits import BEFORE_SWITCH, Site, StandbyVerdict, Visit
+from overweave.agent.project.containers.port_settings import PortMove
 from overweave.core.errors import Interrupted
 from overweave.core.parallel import start_in_background
 from overweave.core.printable import to_safe_line
+from overweave.core.wording import join_first_items
 
 from .advice import Trouble
 from .memory import list_passing
@@ -18,6 +21,8 @@ from .rounds import SiteCheck
 
 STEADY_STATUS, STEADY_SECONDS = 500, 10.0
 """Only an application that has started gives this answer. Any other failure may be that of a slow start."""
+CLOSED_STATUS = 502
+"""That of a proxy which calls a closed port."""
 ROUTE_SECONDS = 2.0
 """For a proxy that reads labels to learn of a new container."""
 STEADY_HINT = (
@@ -28,20 +33,28 @@ LATE_HINT = f"if it only starts slowly, raise --timeout; else {STEADY_HINT}"
 
 @dataclass(frozen=True)
 class Breakage:
-    """The ``trouble`` for which a release fails, and the next step."""
+    """The ``trouble`` for which a release fails, the line that says so, and the next step."""
 
     trouble: Trouble
+    headline: str
     hint: str
+
+
+class Servers(NamedTuple):
+    """Whether some server of a release ``is_starting``, and the ``moves`` of each project's ports."""
+
+    is_starting: bool = False
+    moves: Sequence[tuple[str, PortMove]] = ()
 
 
 @dataclass(frozen=True)
 class ReleaseVisits:
     """Compares the sites of some ``projects`` with the ``check``'s earlier visits, and waits for its seconds.
-    ``is_starting`` asks the hosts whether some container of the release may still be starting."""
+    ``survey_servers`` asks the hosts."""
 
     check: SiteCheck
     projects: Collection[str]
-    is_starting: Callable[[], bool]
+    survey_servers: Callable[[], Servers]
 
     def find_breakage(self, between: Callable[[], None]) -> Breakage | None:
         """Visit until all sites are as good as they were, or one is known not to be. ``between`` runs before
@@ -51,23 +64,46 @@ class ReleaseVisits:
         since: dict[Site, float] = {}
         check.visit_all()
         while worse := self._list_worse():
-            steady = [trouble for trouble in worse if trouble.visit.answer.status == STEADY_STATUS]
-            steady = [] if steady and self.is_starting() else steady
+            servers = self.survey_servers()
+            steady = [trouble for trouble in worse if self._is_beyond_start(trouble.visit, servers)]
             since = {trouble.visit.site: since.get(trouble.visit.site, looked) for trouble in steady}
             now = clock.monotonic()
             lasting = [trouble for trouble in steady if now - since[trouble.visit.site] >= STEADY_SECONDS]
             if final := [*lasting, *(trouble for trouble in worse if not trouble.ailment.may_heal)]:
-                return Breakage(final[0], STEADY_HINT.format(check=final[0].ailment.check))
+                return self._describe(final[0], servers, STEADY_HINT)
             if now - began >= check.seconds:
-                return Breakage(worse[0], LATE_HINT.format(check=worse[0].ailment.check))
+                return self._describe(worse[0], servers, LATE_HINT)
             host, visit, _ = (steady or worse)[0]
-            check.pause_for(host, visit, STEADY_SECONDS if steady else check.seconds, now - began)
+            seconds = STEADY_SECONDS if steady else check.seconds
+            check.pause_for(host, visit, seconds, now - began, _describe_moves(servers))
             between()
             looked = clock.monotonic()
             check.visit_again([(trouble.host, trouble.visit) for trouble in worse])
         if looked != began:
             between()
         return None
+
+    def _is_beyond_start(self, visit: Visit, servers: Servers) -> bool:
+        """Return whether a visit fails in a way that no slow start explains."""
+        if servers.is_starting:
+            return False
+        entrance = visit.project, visit.service
+        told = [(project, move) for project, move in servers.moves if move.setting]
+        if not (visit.answer.status or visit.proxy):
+            return any((*entrance, visit.inner_port) == (project, *move[:2]) for project, move in told)
+        if visit.answer.status == CLOSED_STATUS:
+            # A proxy that the release has started may have followed it. With routes, the visit names none.
+            return bool(told and (visit.proxy or entrance not in self.check.started))
+        return visit.answer.status == STEADY_STATUS
+
+    def _describe(self, trouble: Trouble, servers: Servers, hint: str) -> Breakage:
+        """Return a breakage that names what was released first. The port may be that of an innocent proxy."""
+        ailment, released = trouble.ailment, sorted({name for _, name in self.check.started})
+        problem = f"project {ailment.project} {ailment.problem}" if ailment.service else ailment.problem
+        line = f"the release of {join_first_items(released, 5)} fails, because {problem}"
+        return Breakage(
+            trouble, to_safe_line(line + _describe_moves(servers), 800), hint.format(check=ailment.check)
+        )
 
     def _list_worse(self) -> list[Trouble]:
         """Return the errors that going back would cure."""
@@ -93,6 +129,10 @@ class ReleaseVisits:
         return replace(self, check=replace(present, order=order, before=present.visits))
 
 
+def _describe_moves(servers: Servers) -> str:
+    return "".join(sorted({f"; {move.describe()}" for _, move in servers.moves}))
+
+
 @dataclass
 class StandbyJudge:
     """Answers a host that switches to a release's first containers. The visits run beside it, so that it can
@@ -116,7 +156,7 @@ class StandbyJudge:
             return StandbyVerdict(is_pending=True)
         if not (found := self._result()):
             return StandbyVerdict(is_pending=False)
-        return StandbyVerdict(False, to_safe_line(found.trouble.ailment.line, 600), found.hint)
+        return StandbyVerdict(False, found.headline, found.hint)
 
     def __enter__(self) -> None:
         pass

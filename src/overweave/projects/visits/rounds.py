@@ -144,10 +144,10 @@ class SiteCheck:
             }
         )
 
-    def pause_for(self, host: str, visit: Visit, seconds: float, waited: float) -> None:
+    def pause_for(self, host: str, visit: Visit, seconds: float, waited: float, remark: str = "") -> None:
         """Say which visit is awaited for so many seconds, and wait until its next try."""
         answer = (visit.is_listed and visit.describe_mismatch()) or visit.describe_answer()
-        line = f"waiting up to {seconds:.0f} s for {visit.format_url(host)}, which {answer}"
+        line = f"waiting up to {seconds:.0f} s for {visit.format_url(host)}, which {answer}{remark}"
         self.session.progress(host, Activity(to_safe_line(line, 300)))
         self.session.clock.pause(0.5 if waited < 5 else 2)
 
@@ -231,16 +231,17 @@ class SiteCheck:
             for name in placement["services"].keys() - {*placement["jobs"]}
         )
 
-    def explain_troubles(self, troubles: Sequence[Trouble]) -> list[Finding]:
-        """Return the findings of troubles. The first errors get the last lines of logs."""
+    def explain_troubles(self, troubles: Sequence[Trouble], seconds: float = 0) -> list[Finding]:
+        """Return the findings of troubles. The first errors get the last lines of logs. If the visits have
+        failed for some ``seconds``, older lines count only for the services that the change has started."""
         logged = [t for t in troubles if t.ailment.is_error and t.ailment.check != CERTIFICATE][:MAX_LOGGED]
-        logs = self._read_logs(logged)
+        logs = self._read_logs(logged, seconds)
         return [
             explain_trouble(trouble, self.projects, logs[logged.index(trouble)] if trouble in logged else {})
             for trouble in troubles
         ]
 
-    def _read_logs(self, troubles: Sequence[Trouble]) -> list[dict[str, str]]:
+    def _read_logs(self, troubles: Sequence[Trouble], seconds: float) -> list[dict[str, str]]:
         """Return, for each trouble, the last words of the services that may explain it."""
         session, remote = self.session, RemoteProject("")
         possible = [list_suspects(trouble, self.projects) for trouble in troubles]
@@ -252,8 +253,9 @@ class SiteCheck:
             for trouble, suspects in zip(troubles, possible, strict=True)
         ]
         wanted = _group_ids(picked)
+        ages = {s.container.id: seconds for own in picked for s in own if s.service not in self.started}
         read = session.each(
-            wanted, lambda h: remote.call(session, h, read_logs, wanted[h], READ_LINES)
+            wanted, lambda h: remote.call(session, h, read_logs, wanted[h], READ_LINES, ages)
         ).values
         return [
             {s.container.service: read.get(s.host, {}).get(s.container.id, "") for s in suspects}

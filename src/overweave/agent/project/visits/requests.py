@@ -14,7 +14,7 @@ from .notes import TASKS_FILE, save_notes
 from .visitor import Visitor, count_replicas, make_visits
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from overweave.agent.model.visits import Visit, VisitOrder
 
@@ -47,7 +47,10 @@ def list_logging(project: HostProject, containers: Sequence[str]) -> list[str]:
     return [key for key in containers if is_logging(key)]
 
 
-def read_logs(project: HostProject, containers: Sequence[str], lines: int) -> dict[str, str]:
-    """Return the last words of the containers with these IDs, as far as they still exist."""
+def read_logs(
+    project: HostProject, containers: Sequence[str], lines: int, ages: Mapping[str, float]
+) -> dict[str, str]:
+    """Return the last words of the containers with these IDs, as far as they still exist. ``ages`` limits
+    those of some to so many seconds."""
     inspected = filter(None, (project.engine.get(f"/containers/{key}/json") for key in containers))
-    return {container["Id"]: read_last_words(container, lines) for container in inspected}
+    return {c["Id"]: read_last_words(c, lines, ages.get(c["Id"], 0)) for c in inspected}
