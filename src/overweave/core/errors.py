@@ -60,6 +60,11 @@ class OverweaveError(Exception):
         self.host = host
         self.also: list[str] = []
 
+    @property
+    def headline(self) -> str:
+        """The message's first line, without the colon that announces a log."""
+        return self.message.partition("\n")[0].removesuffix(":")
+
     def name_step(self, step: str) -> None:
         """Make the error name the plan step that failed, in place of the generic words "a shell script".
 

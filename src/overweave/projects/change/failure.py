@@ -114,7 +114,7 @@ def _undo_projects(
         while unannounced:
             # Only the reason for the way back: the error at the end has the log.
             cause = unannounced.pop(0)
-            session.progress(cause.host, cause.message.partition("\n")[0].removesuffix(":"))
+            session.progress(cause.host, cause.headline)
         undo(change)
 
     for project in projects:
@@ -164,7 +164,7 @@ def _undo_project(
         except OverweaveError as e:
             if not (tried := {*undoing.returning}):
                 raise
-            why = "its way back is refused: " + e.message.partition("\n")[0].removesuffix(":")
+            why = f"its way back is refused: {e.headline}"
             # Otherwise, a host may have found that a service has changed a file while it stopped.
             undoing = decide(dict.fromkeys(tried, why) if isinstance(e, Refused) else {})
             if not {*undoing.returning} < tried:

@@ -12,7 +12,7 @@ from overweave.remote.steps.endpoints import DetachContainer
 
 from .plan import ChangePlan
 
-NETWORK_CHANGE = Obstacle("its network changes")
+NETWORK_CHANGE = Obstacle("changes", subject="its network")
 
 
 def add_network_stops(planned: ChangePlan, networks: Plan) -> ChangePlan:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Set
+from typing import NamedTuple
 
 from overweave.agent.model.releases import ROLLBACK, UP
 from overweave.core.printable import to_safe_line
@@ -10,40 +11,42 @@ from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.reading.kept_data import find_kept_data
 from overweave.projects.releases.history import find_history, get_attempt
 from overweave.projects.releases.moves import list_former_hosts
-from overweave.projects.survey.facts import States, list_service_ids
+from overweave.projects.survey.facts import States
 
 Comparisons = Mapping[str, Mapping[str, str]]
 """The answer of `compare_censuses`, by host."""
 
 
-def list_replaced(project: ProjectPlan, states: States, host: str = "") -> set[str]:
-    """Return the services that have other containers than before the run, on any host or on one. Those that
-    were only created don't count."""
+class Returns(NamedTuple):
+    """The ``upgraded`` services have data on which another version than that of the release has run.
+    ``staying`` says why some of them must keep it."""
+
+    upgraded: Set[str] = frozenset()
+    staying: Mapping[str, str] = {}
+
+
+def list_replaced(project: ProjectPlan, states: States) -> set[tuple[str, str]]:
+    """Return each service and host that has other containers than before the run. Those that were only
+    created don't count."""
+    former = {container.id for state in project.states.values() for container in state.containers}
     return {
-        container.service
-        for state in ([states[host]] if host else states.values())
+        (container.service, host)
+        for host, state in states.items()
         for container in state.list_containers(*project.bundle.services)
-        if container.state != "created"
-        and container.id not in list_service_ids(project.states, container.service)
+        if container.state != "created" and container.id not in former
     }
 
 
-def list_upgraded(project: ProjectPlan, states: States, comparisons: Comparisons) -> set[str]:
-    """Return the services with data on which another version than that of the release has run."""
-    compared = {name for found in comparisons.values() for name in found}
+def judge_returns(
+    project: ProjectPlan, states: States, comparisons: Comparisons, replaced: Set[str]
+) -> Returns:
+    """Return which services with data may go back, after a run that has ``replaced`` some."""
+    kept = find_kept_data(states)
     # An earlier run that has failed may have replaced some, too.
-    touched = (list_replaced(project, states) - project.moving.keys()).union(
-        find_history(project.states)["unfinished"]
-    )
-    kept = find_kept_data(states)
-    return compared | {name for name in touched if any(data.is_present for data in kept.get(name, ()))}
-
-
-def find_staying(project: ProjectPlan, states: States, comparisons: Comparisons) -> dict[str, str]:
-    """Return why each of the upgraded services must keep its new version, as far as it must."""
-    upgraded = sorted(list_upgraded(project, states, comparisons))
+    touched = {*(replaced - project.moving.keys()), *find_history(project.states)["unfinished"]}
+    upgraded = {name for found in comparisons.values() for name in found}
+    upgraded |= {name for name in touched if any(data.is_present for data in kept.get(name, ()))}
     staying = {name: why for name in upgraded if (why := _find_reason(project, states, comparisons, name))}
-    kept = find_kept_data(states)
     # The others would lose their network with the container that owns it.
     tied = {
         name: f"it shares its network namespace with {data.service}"
@@ -51,7 +54,7 @@ def find_staying(project: ProjectPlan, states: States, comparisons: Comparisons)
         for data in kept.get(name, ())
         if data.service in staying
     }
-    return tied | staying
+    return Returns(upgraded, tied | staying)
 
 
 def _find_reason(project: ProjectPlan, states: States, comparisons: Comparisons, name: str) -> str:

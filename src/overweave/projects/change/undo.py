@@ -21,7 +21,7 @@ from overweave.projects.steps.members import describe_members
 from overweave.projects.survey.facts import States, find_placement
 
 from .model import Change, Instructions, Kept, Networks
-from .returns import Comparisons, find_staying, list_replaced, list_upgraded
+from .returns import Comparisons, Returns, judge_returns, list_replaced
 
 BROKEN = "is still broken"
 
@@ -65,22 +65,24 @@ def for_undo(
         return Undoing(
             None, [f"{name} {BROKEN}: it stays as it is, as `failure_action: pause` says; {way_on}"]
         )
+    replaced_members = list_replaced(project, states)
+    replaced = {service for service, _ in replaced_members}
     # A move changes no version. If a service has written on its new host, the data's rules keep it there.
     is_move = failed.cause.kind in (DRAIN, UNDRAIN)
-    upgraded = set() if is_move else list_upgraded(project, states, comparisons)
-    staying = {} if is_move else {**refused, **find_staying(project, states, comparisons)}
-    spared = _find_spared_members(project, states, staying)
+    returns = Returns() if is_move else judge_returns(project, states, comparisons, replaced)
+    staying = {} if is_move else {**refused, **returns.staying}
+    spared = _find_spared_members(project, states, staying, replaced_members)
     staying |= {service: f"its cluster lacks {lacking}" for service, lacking in spared.items()}
     change = _make_change(failed, project, states, staying.keys())
     own = {service: why for service, why in sorted(staying.items()) if service in project.bundle.services}
-    back = _list_started(project, states) - staying.keys() - {*project.outcomes.get("run", ())}
+    back = (replaced | _list_started(project, states)) - staying.keys() - {*project.outcomes.get("run", ())}
     back &= history["running"].keys() if change else set()
     lines = [*_describe_versions(failed, project, states, own, back)] if own or change else []
-    if jobs := sorted(list_replaced(project, states).intersection(project.outcomes.get("run", ()))):
+    if jobs := sorted(replaced.intersection(project.outcomes.get("run", ()))):
         lines.append(f"{', '.join(jobs)} has run, and no migration is undone")
     if failed.cause.kind == UP:
         lines += _describe_secrets(project, back)
-    return Undoing(change, lines, upgraded - staying.keys())
+    return Undoing(change, lines, returns.upgraded - staying.keys())
 
 
 def _describe_versions(
@@ -120,8 +122,8 @@ def _describe_secrets(project: ProjectPlan, back: Collection[str]) -> Iterator[s
 
 
 def _list_started(project: ProjectPlan, states: States) -> set[str]:
-    """Return the services that the run has reached, even if their new containers are gone."""
-    return list_replaced(project, states) | {
+    """Return the services whose start the run has recorded, even if their new containers are gone."""
+    return {
         name
         for host, state in states.items()
         for name, last in state.record["started"].items()
@@ -135,13 +137,11 @@ def _list_failing(project: ProjectPlan, states: States) -> set[str]:
     return {name for name, last in starts if not last["is_ready"]} & project.bundle.services.keys()
 
 
-def _find_spared_members(project: ProjectPlan, states: States, staying: Collection[str]) -> dict[str, str]:
+def _find_spared_members(
+    project: ProjectPlan, states: States, staying: Collection[str], replaced: Collection[tuple[str, str]]
+) -> dict[str, str]:
     """Return the services that can't go back, each with the members whose absence forbids that. Nobody is
     asked about an undo, so it stops no healthy member beside one that the run has lost and it won't mend."""
-
-    def is_replaced(name: str, host: str) -> bool:
-        return name in list_replaced(project, states, host)
-
     spared = {}
     for found in (found for found in project.sets if found.takes_turns):
         counted = [member for member in found.needed if member in (*found.well, *found.sick)]
@@ -149,10 +149,10 @@ def _find_spared_members(project: ProjectPlan, states: States, staying: Collecti
         lost = [
             (n, host)
             for n, host in sick
-            if n in staying or (states[host].runs(n) and not is_replaced(n, host))
+            if n in staying or (states[host].runs(n) and (n, host) not in replaced)
         ]
         for name, host in counted:
-            if lost and name not in staying and (name, host) not in sick and is_replaced(name, host):
+            if lost and name not in staying and (name, host) not in sick and (name, host) in replaced:
                 spared[name] = describe_members(lost)
     return spared
 

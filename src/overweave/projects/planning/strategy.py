@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import ANONYMOUS, parse_key
+from overweave.core.grouping import group_by_key
 from overweave.projects.reading.kept_data import LAYER, KeptByService, KeptData, list_own
 from overweave.projects.reading.model import JOB_CONDITION, Bundle, Obstacle, Service
 from overweave.projects.reading.mounts import is_data_folder
@@ -14,9 +15,10 @@ from overweave.projects.reading.updates import START_FIRST, STOP_FIRST
 from overweave.projects.survey.facts import States
 
 ORDER_LINE = f"`deploy: {{update_config: {{order: {START_FIRST}}}}}`"
-SAYS_SO = Obstacle("its `update_config` says so")
-HAS_NO_PORT = Obstacle("it listens on no port", condition="it may run twice for a moment")
-HAS_NO_CHECK = Obstacle("it has no health check", "a `healthcheck:`")
+SAYS_SO = Obstacle("says so", subject="its `update_config`")
+HAS_NO_PORT = Obstacle("listens on no port", condition="it may run twice for a moment")
+HAS_NO_CHECK = Obstacle("has no health check", "a `healthcheck:`")
+PRIVATE_MOUNT = Obstacle("gives a mount with `:Z` to one container", "`:z` for `:Z`", subject="SELinux")
 OTHER_PORTS = "its clients can follow it to other ports"
 
 
@@ -34,10 +36,13 @@ class Strategy(NamedTuple):
 
     @property
     def why(self) -> str:
-        own = [found.why.removeprefix("it ") for found in self.obstacles if found.why.startswith("it ")]
-        others = [found.why for found in self.obstacles if not found.why.startswith("it ")]
-        sentence = " and ".join(filter(None, (", ".join(own[:-1]), *own[-1:])))
-        return "; ".join([f"it {sentence}", *others] if own else others)
+        """A clause for each subject of the obstacles, the service's own first."""
+        ordered = sorted(self.obstacles, key=lambda found: found.subject != "it")
+        clauses = group_by_key((found.subject, found.predicate) for found in ordered)
+        return "; ".join(
+            f"{subject} {', '.join(others)} and {last}" if others else f"{subject} {last}"
+            for subject, (*others, last) in clauses.items()
+        )
 
     @property
     def remedy(self) -> str:
@@ -72,12 +77,12 @@ def _list_firm_obstacles(
         container.is_confined for state in states.values() for container in state.list_containers(name)
     )
     obstacles = {
-        Obstacle("it is a job"): name in bundle.find_awaited(JOB_CONDITION),
-        Obstacle("it publishes a fixed port", "its `ports:` on a proxy, unless it is one"): service.ports,
-        Obstacle("it has a fixed address", "no `ipv4_address` or `ipv6_address`"): service.has_fixed_address,
-        Obstacle("another service has its namespace or its volumes"): name in bundle.owners,
-        Obstacle("it has an anonymous volume", naming): anonymous,
-        Obstacle("SELinux gives a mount with `:Z` to one container", "`:z` for `:Z`"): has_private_mount,
+        Obstacle("is a job"): name in bundle.find_awaited(JOB_CONDITION),
+        Obstacle("publishes a fixed port", "its `ports:` on a proxy, unless it is one"): service.ports,
+        Obstacle("has a fixed address", "no `ipv4_address` or `ipv6_address`"): service.has_fixed_address,
+        Obstacle("has its namespace or its volumes", subject="another service"): name in bundle.owners,
+        Obstacle("has an anonymous volume", naming): anonymous,
+        PRIVATE_MOUNT: has_private_mount,
     }
     return [*service.update.obstacles, *(obstacle for obstacle, holds in obstacles.items() if holds)]
 
@@ -88,11 +93,11 @@ def list_data_obstacles(kept: Sequence[KeptData]) -> Iterator[Obstacle]:
     if mounted := [data for data in kept if data.kind != LAYER]:
         places = " and ".join(dict.fromkeys(data.target for data in mounted if data.target)) or "its data"
         sharing = f"two containers may write to {places} at once (never for a database)"
-        yield Obstacle("it has data", condition="" if any(map(_looks_like_database, mounted)) else sharing)
+        yield Obstacle("has data", condition="" if any(map(_looks_like_database, mounted)) else sharing)
     for data in kept:
         if data.kind == LAYER:
-            why = f"it keeps what it has written, such as {data.target}"
-            yield Obstacle(why, condition="it can do without the files in its container")
+            predicate = f"keeps what it has written, such as {data.target}"
+            yield Obstacle(predicate, condition="it can do without the files in its container")
 
 
 def _looks_like_database(data: KeptData) -> bool:
@@ -108,8 +113,8 @@ def _list_doubts(service: Service, states: States, name: str, kept: Sequence[Kep
         is_checked = any("health" in container.status for container in containers if container.is_running)
     has_range = update.port_ranges and _has_spare_ports(service)
     doubts = {
-        Obstacle("it publishes a range of ports", condition=OTHER_PORTS): has_range,
-        Obstacle("it has a device", condition="two containers may share its devices"): update.has_devices,
+        Obstacle("publishes a range of ports", condition=OTHER_PORTS): has_range,
+        Obstacle("has a device", condition="two containers may share its devices"): update.has_devices,
         HAS_NO_CHECK: not is_checked,
         HAS_NO_PORT: not any(name in state.listening for state in states.values()),
     }
@@ -144,12 +149,13 @@ def choose_strategy(
     strategy = Strategy(START_FIRST, forbids_second=bool(firm)).add_obstacles(firm)
     if is_member:
         edit = "list it under `except` in the inventory's `members:`" if order == START_FIRST else ""
-        strategy = strategy.add_obstacles([Obstacle("it is a member, and keeps its address", edit)])
+        strategy = strategy.add_obstacles([Obstacle("is a member, and keeps its address", edit)])
     if order == STOP_FIRST:
         return strategy.add_obstacles([SAYS_SO])
     if not _has_spare_ports(service):
-        why, condition = "its range of ports has none to spare", "" if order else OTHER_PORTS
-        strategy = strategy.add_obstacles([Obstacle(why, "a wider range of ports", condition)])
+        condition = "" if order else OTHER_PORTS
+        narrow = Obstacle("has none to spare", "a wider range of ports", condition, "its range of ports")
+        strategy = strategy.add_obstacles([narrow])
     if order or is_member:
         return strategy
     return strategy.add_obstacles(_list_doubts(service, states, name, kept))
@@ -162,5 +168,5 @@ def choose_move_strategy(bundle: Bundle, states: States, name: str) -> Strategy:
         return Strategy(order, () if order == START_FIRST else (SAYS_SO,))
     # It may be a scheduler, and has no caller who would gain from an overlap.
     if not any(name in state.listening for state in states.values()):
-        return Strategy(STOP_FIRST, (Obstacle(HAS_NO_PORT.why),))
+        return Strategy(STOP_FIRST, (Obstacle(HAS_NO_PORT.predicate),))
     return Strategy(START_FIRST)

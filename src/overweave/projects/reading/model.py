@@ -107,12 +107,14 @@ class Build:
 
 
 class Obstacle(NamedTuple):
-    """``why`` a service stops first. An ``edit`` of its definition removes that, or `order: start-first` if a
-    ``condition`` holds, or both together. It has neither if nothing should."""
+    """Why a service stops first: a ``subject`` and its ``predicate``. An ``edit`` of its definition removes
+    that, or `order: start-first` if a ``condition`` holds, or both together. It has neither if nothing
+    should."""
 
-    why: str
+    predicate: str
     edit: str = ""
     condition: str = ""
+    subject: str = "it"
 
 
 @frozen

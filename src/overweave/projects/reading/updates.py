@@ -70,11 +70,11 @@ def _list_written_obstacles(name: str, body: Mapping[str, Any]) -> tuple[Obstacl
     mode = str(body.get("network_mode") or "")
     has_mac = any(part.get("mac_address") for part in (body, *endpoints))
     obstacles = {
-        Obstacle("it has a `container_name`", _spell_alias(name, body)): body.get("container_name"),
-        Obstacle("it has a fixed MAC address", "no `mac_address`"): has_mac,
-        Obstacle("it is in its host's network"): mode == "host",
-        Obstacle("it is in another container's network"): mode.startswith(("service:", "container:")),
-        Obstacle("it has a `pre_start` hook"): body.get("pre_start"),
+        Obstacle("has a `container_name`", _spell_alias(name, body)): body.get("container_name"),
+        Obstacle("has a fixed MAC address", "no `mac_address`"): has_mac,
+        Obstacle("is in its host's network"): mode == "host",
+        Obstacle("is in another container's network"): mode.startswith(("service:", "container:")),
+        Obstacle("has a `pre_start` hook"): body.get("pre_start"),
     }
     return tuple(obstacle for obstacle, holds in obstacles.items() if holds)
 
