@@ -14,6 +14,7 @@ from tests.lab.marks import CURRENT
 from tests.lab.projects import Project, create_project_bed
 from tests.lab.test_released import extract_release
 from tests.lab.test_up import load_clients
+from tests.lab.test_wordpress import release_stand_in_that_throws
 
 from overweave.lab.waiting import wait_for
 
@@ -127,13 +128,7 @@ def test_stock_nginx_loses_no_request_in_updates_and_reaches_no_other_service(be
     assert (site.fetch_pages(), site.read_address(2, "admin")) == (["web-1", "admin-1"], admin)
     assert site.list_containers()["proxy@1"] == proxy
 
-    # All containers are healthy, and nginx calls a port that is closed.
-    site.write({"compose.yaml": published.replace(SERVERS, SERVERS.replace("8000", "8001"))})
-    site.write_versions(1, 1)
-    broken = site.up("--drain=1", "--timeout=10")
-    assert broken.status == 5, broken
-    assert f"no longer serves visitors: http://{bed.hosts[0].address}:8080/ answers 502" in broken.said
-    assert "site is back at release 1" in broken.said, broken
+    release_stand_in_that_throws(bed, backend)
 
 
 @pytest.mark.parametrize("backend", ["swarm", "routed"])

@@ -7,7 +7,7 @@ import shlex
 
 import pytest
 from tests.lab.blog import UPLOADS, VARIABLES, Blog, StandInBlog
-from tests.lab.marks import CURRENT, mark_long
+from tests.lab.marks import CURRENT
 from tests.lab.projects import create_project_bed
 
 pytestmark = pytest.mark.lab
@@ -30,7 +30,10 @@ def assert_up_is_undone(blog, event, number, uploads):
 def release_code_that_throws(blog, number, uploads):
     blog.write_release(number + 1, throws=True)
     failed = assert_up_is_undone(blog, "a release that throws", number, uploads)
-    assert "no prices" in failed.out + failed.err, failed
+    headline, first_log, *_ = failed.err[failed.err.index("overweave: ") :].splitlines()
+    assert "the release of wordpress fails" in headline, failed
+    assert first_log.strip().startswith("wordpress | "), failed
+    assert ("no prices" in failed.err, "Connection refused" in failed.err) == (True, False), failed
     blog.run("check").ok()
 
 
@@ -76,9 +79,8 @@ def test_broken_releases_of_wordpress_are_undone_with_uploads_and_posts_kept(bac
         release_code_that_rewrites_uploads_and_throws(blog, 2, uploads)
 
 
-@pytest.mark.parametrize("backend", ["swarm", *mark_long("routed")])
-def test_broken_release_of_a_site_with_uploads_is_undone(backend, tmp_path):
-    with create_project_bed(CURRENT, tmp_path) as bed:
-        blog = StandInBlog(bed)
-        blog.start(f"--backend={backend}")
-        release_code_that_throws(blog, 1, {"apples": blog.publish("apples")})
+def release_stand_in_that_throws(bed, backend):
+    """The short form, which CI runs on the hosts of its test of a stock nginx."""
+    blog = StandInBlog(bed)
+    blog.start(f"--backend={backend}")
+    release_code_that_throws(blog, 1, {"apples": blog.publish("apples")})
