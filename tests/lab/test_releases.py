@@ -332,7 +332,8 @@ volumes: {uploads: }
 SERVE = "exec httpd -f -h /uploads"
 
 
-def test_service_with_uploads_goes_back_unless_it_has_changed_one(tmp_path):
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_service_with_uploads_goes_back_unless_it_has_changed_one(tmp_path, backend):
     with create_project_bed(CURRENT, tmp_path) as bed:
         (blog := Project(bed, "blog")).write(BLOG_FILES)
 
@@ -340,7 +341,7 @@ def test_service_with_uploads_goes_back_unless_it_has_changed_one(tmp_path):
             blog.write(
                 {"start": f"echo ok > /uploads/index.html\n{script}\n", ".env": f"PASSWORD={password}\n"}
             )
-            return blog.up(*blog.place(web=1))
+            return blog.up(f"--backend={backend}", *blog.place(web=1))
 
         def describe():
             return blog.on(1, "docker exec web sh -c 'tail -1 /start; echo $PASSWORD'").splitlines()
