@@ -302,3 +302,27 @@ def test_change_that_breaks_the_site_of_another_project_is_undone(shop):
     shop.write_release("two")
     shop.run("up", "--yes").ok()
     assert json.loads(shop.on(1, "cat /srv/overweave/.state/shop.json"))["answered"] == []
+
+
+def test_nginx_proxy_that_leaves_the_host_of_its_site_goes_back(shop):
+    """A stock nginx under that name has the route only where the application runs, as nginx-proxy would."""
+    shared = "networks: {default: {name: front, external: true}}\n"
+    app, proxy = SHOP.replace("    depends_on: [app]\n", "").split("  proxy:\n")
+    shop.write_files(app.replace("{TEXT:", "{VIRTUAL_HOST: shop.test, TEXT:") + shared)
+    proxy = proxy.replace('["./site', '["/routes:/routes:ro", "./site') + "    image: nginx-proxy:lab\n"
+    (edge := Shop(shop.bed, "edge")).write_files(f"{app.partition('  app:')[0]}  proxy:\n{proxy}{shared}")
+    edge.write({"site/nginx.conf": NGINX.replace("proxy_pass http://app:3000;", "include /routes/app;")})
+    for number, route in ((1, "proxy_pass http://app:3000;"), (2, "return 503;")):
+        shop.on(number, f"docker tag {stock_image.IMAGE} nginx-proxy:lab; mkdir /routes")
+        shop.on(number, f"echo '{route}' > /routes/app")
+    projects = [{"file": str(project.folder)} for project in (shop, edge)]
+    shop.bed.write(
+        shop.bed.inventory.name, shop.bed.wanted() | {"compose": projects, "networks": {"front": {}}}
+    )
+    shop.run("up", "--yes", "-p", "shop", "--place=app=host1").ok()
+    shop.run("up", "--yes", "-p", "edge", "--place=proxy=host1").ok()
+
+    failed = shop.run("up", "--yes", "-p", "edge", "--place=proxy=host2", "--timeout=10")
+    assert (failed.status, "http://shop.test:8081/ answers 503" in failed.said) == (5, True)
+    assert edge.list_containers().keys() == {"proxy@1"}
+    assert shop.check() == set()

@@ -88,16 +88,18 @@ class VisitSettings(TypedDict):
     - ``listed``: the fields of each `ListedVisit`.
     - ``protocols``: by service and its container's port, the `app_protocol`.
     - ``routes``: by service, the fields of each `Route`.
+    - ``local_proxies``: the services that run nginx-proxy, which routes only within its host.
     """
 
     is_off: bool
     listed: list[list[Any]]
     protocols: dict[str, dict[str, str]]
     routes: dict[str, list[list[Any]]]
+    local_proxies: list[str]
 
 
 def make_empty_settings() -> VisitSettings:
-    return VisitSettings(is_off=False, listed=[], protocols={}, routes={})
+    return VisitSettings(is_off=False, listed=[], protocols={}, routes={}, local_proxies=[])
 
 
 class Placement(TypedDict):

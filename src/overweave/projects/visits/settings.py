@@ -7,10 +7,11 @@ from typing import Any
 
 from overweave.agent.model.placement import VisitSettings
 from overweave.agent.model.visits import ListedVisit
-from overweave.agent.project.visits.routes import list_routes
+from overweave.agent.project.visits.routes import NGINX_PROXY, list_routes, recognize_proxy
 from overweave.core.compose import WantedVisits
 from overweave.core.errors import Refused
-from overweave.projects.reading.model import Bundle
+from overweave.inventory.compose.normalize import index_settings
+from overweave.projects.reading.model import Bundle, Service
 from overweave.projects.survey.facts import States, find_placement
 
 
@@ -22,19 +23,30 @@ def make_visit_settings(
     last = find_placement(states)["visits"]
     protocols = last["protocols"] | {name: dict(s.protocols) for name, s in bundle.services.items()}
     routes = last["routes"] | {
-        name: _to_rows(list_routes(service.labels, {}, service.networks))
+        name: _to_rows(list_routes(service.labels, _read_variables(service), service.networks))
         for name, service in bundle.services.items()
+    }
+    proxies = {*last["local_proxies"]} - bundle.services.keys()
+    proxies |= {
+        n for n, s in bundle.services.items() if recognize_proxy(s.image, s.labels, "") == NGINX_PROXY
     }
     settings = VisitSettings(
         is_off=last["is_off"],
         listed=last["listed"],
         protocols={name: found for name, found in protocols.items() if found and name in placed},
         routes={name: found for name, found in routes.items() if found and name in placed},
+        local_proxies=sorted(proxies.intersection(placed)),
     )
     if not wanted:
         return settings
     listed = (_address_visit(visit, bundle, states) for visit in wanted.listed)
     return settings | {"is_off": wanted.is_off, "listed": _to_rows(listed)}
+
+
+def _read_variables(service: Service) -> dict[str, str]:
+    """Return the variables that a service's own definitions give a value."""
+    written = (index_settings(found.body.get("environment")) for found in service.body["definitions"])
+    return {name: str(value) for own in written for name, value in own.items() if value is not None}
 
 
 def _to_rows(values: Iterable[Sequence[Any]]) -> list[list[Any]]:

@@ -81,11 +81,37 @@ class Visitor:
             for entry in running
             for route in self._reader.read_routes(entry, with_variables=NGINX_PROXY in proxies)
         ]
-        for project, own in settings.items():
-            if project not in records or not records[project]["placement"]["is_down"]:
-                routes = own["routes"].items()
-                claims += (Claim(project, service, Route(*row)) for service, rows in routes for row in rows)
+        claims += list_recorded_claims(entrances, records, settings)
         return [*{(claim.project, *claim.route[:3]): claim for claim in claims}.values()]
+
+
+def list_recorded_claims(
+    entrances: Sequence[Entrance], records: Mapping[str, ProjectRecord], settings: Mapping[str, VisitSettings]
+) -> list[Claim]:
+    """Return the recorded routes for which this host's proxies are asked.
+
+    Each host may have an nginx-proxy for its own containers. So one is asked about another host's service
+    only if the records have the proxy, and none beside that service.
+    """
+    placements = {name: record["placement"] for name, record in records.items()}
+    down = {name for name, placement in placements.items() if placement["is_down"]}
+    hosts = {(name, s): own for name, found in placements.items() for s, own in found["services"].items()}
+    proxies = {(name, s) for name in settings.keys() - down for s in settings[name]["local_proxies"]}
+    proxy_hosts = {host for proxy in proxies for host in hosts.get(proxy, ())}
+    has_known_proxy = any((entrance.project, entrance.service) in proxies for entrance in entrances)
+    claims = (
+        Claim(project, service, Route(*row))
+        for project, own in settings.items()
+        if project not in down
+        for service, rows in own["routes"].items()
+        for row in rows
+    )
+    return [
+        claim
+        for claim in claims
+        if claim.route.proxy != NGINX_PROXY
+        or (has_known_proxy and proxy_hosts.isdisjoint(hosts.get(claim[:2], proxy_hosts)))
+    ]
 
 
 def _collect_settings(records: Mapping[str, ProjectRecord], order: VisitOrder) -> dict[str, VisitSettings]:
