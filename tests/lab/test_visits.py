@@ -316,9 +316,7 @@ def test_nginx_proxy_that_leaves_the_host_of_its_site_goes_back(shop):
         shop.on(number, f"docker tag {stock_image.IMAGE} nginx-proxy:lab; mkdir /routes")
         shop.on(number, f"echo '{route}' > /routes/app")
     projects = [{"file": str(project.folder)} for project in (shop, edge)]
-    shop.bed.write(
-        shop.bed.inventory.name, shop.bed.wanted() | {"compose": projects, "networks": {"front": {}}}
-    )
+    shop.bed.write(shop.bed.inventory.name, shop.bed.wanted() | {"compose": projects})
     shop.run("up", "--yes", "-p", "shop", "--place=app=host1").ok()
     shop.run("up", "--yes", "-p", "edge", "--place=proxy=host1").ok()
 
