@@ -87,6 +87,10 @@ def test_headline_names_what_was_released_and_not_the_proxy():
     )
 
 
+def test_logs_of_the_start_are_no_part_of_a_steady_failure():
+    assert 10 <= make_visits(lambda now: 502 if now < 60 else 500)[0].find_breakage(lambda: None).seconds < 13
+
+
 @pytest.mark.parametrize("options", [{"before": 502}, {"projects": ("blog",)}])
 def test_site_that_going_back_would_not_cure_fails_no_release(options):
     assert not make_visits(lambda now: 500, **options)[0].find_breakage(lambda: None)

@@ -39,12 +39,11 @@ class RequireSites(ProjectStep):
             for step in self.watches:
                 step.run(context)
 
-        began = context.clock.monotonic()
         if not (found := self.visits.find_breakage(watch_containers)):
             return
         check = self.visits.check
         check.projects = survey_fleet(check.session)[0]
-        (finding,) = check.explain_troubles([found.trouble], context.clock.monotonic() - began)
+        (finding,) = check.explain_troubles([found.trouble], found.seconds)
         details = "".join(f"\n    {line}" for line in finding.log)
         message = found.headline + (details and f":{details}")
         raise OverweaveError(message, host=found.trouble.host, hint=found.hint)

@@ -33,11 +33,13 @@ LATE_HINT = f"if it only starts slowly, raise --timeout; else {STEADY_HINT}"
 
 @dataclass(frozen=True)
 class Breakage:
-    """The ``trouble`` for which a release fails, the line that says so, and the next step."""
+    """The ``trouble`` for which a release fails, the line that says so, and the next step. A steady one has
+    lasted for some ``seconds``."""
 
     trouble: Trouble
     headline: str
     hint: str
+    seconds: float = 0
 
 
 class Servers(NamedTuple):
@@ -70,7 +72,8 @@ class ReleaseVisits:
             now = clock.monotonic()
             lasting = [trouble for trouble in steady if now - since[trouble.visit.site] >= STEADY_SECONDS]
             if final := [*lasting, *(trouble for trouble in worse if not trouble.ailment.may_heal)]:
-                return self._describe(final[0], servers, STEADY_HINT)
+                seconds = now - since.get(final[0].visit.site, now)
+                return replace(self._describe(final[0], servers, STEADY_HINT), seconds=seconds)
             if now - began >= check.seconds:
                 return self._describe(worse[0], servers, LATE_HINT)
             host, visit, _ = (steady or worse)[0]
