@@ -75,6 +75,36 @@ def test_container_may_crash_for_as_long_as_another_is_starting(site):
     assert site.list_versions() == "22"
 
 
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_container_may_crash_while_one_on_another_host_is_starting(site, order):
+    web = {"image": "web", "healthcheck": CHECK, "environment": {"VERSION": "1"}}
+    web["deploy"] = {"update_config": {"order": "stop-first"}}
+    site.deploy(others={"web": web}, order=order)
+    web["environment"]["VERSION"] = "2"
+    site.write_version("2")
+    winners, looks = [], []
+
+    def is_migrating():
+        return len(looks) * POLL_SECONDS < 3 * RECOVERY_SECONDS
+
+    def begin(container):
+        container.started -= 2 * RECOVERY_SECONDS
+        container.judge_health = lambda: "starting" if is_migrating() else "healthy"
+        winners.extend([container] * (container.service == "web"))
+
+    def look(container):
+        # Each host has its own clock, so the crashes wait for the winner.
+        if winners and container.judge_health and is_migrating():
+            looks.append(container)
+            if len(looks) % 5 == 0:
+                crash(container)
+
+    site.a.engine.on_start = site.b.engine.on_start = begin
+    site.b.engine.on_inspect = look
+    site.type("up --watch-for=0 --timeout=1800")
+    assert (site.list_versions(), bool(site.find(site.b, "api").restart_codes)) == ("22", True)
+
+
 def test_container_without_a_check_or_a_port_may_exit_after_it_has_seemed_ready(site):
     site.deploy(check=None, order="stop-first")
     site.break_first_host_when_second_starts(crash_and_settle)

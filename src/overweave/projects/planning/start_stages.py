@@ -131,7 +131,8 @@ class StartPlanner:
         writers = self.decided.kept_data
         # Clients can do without one host of several.
         data_hosts = {host for name, host in self.starts if name in writers and not self.hosts[name][1:]}
-        return Lookout(self.bundle.remote, expectations, self.intent.seconds, data_hosts)
+        starts = group_by_key((host, name) for name, host in self.starts)
+        return Lookout(self.bundle.remote, expectations, self.intent.seconds, starts, data_hosts)
 
     def _plan_turn(self, turn: Turn, later: Collection[tuple[str, str]], pilots: Collection[Member]) -> Stage:
         """Return the stage in which each host of a turn gets the mounted files, starts, and waits. The
@@ -207,6 +208,7 @@ class StartPlanner:
             no_deps=bool(no_deps),
             seconds=self.intent.seconds,
             addresses=self.addresses,
+            lookout=self._lookout,
             spared=self.states[host].list_running(name for name in names if (name, host) in self.spared),
         )
 

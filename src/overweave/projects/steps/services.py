@@ -12,6 +12,8 @@ from overweave.agent.model.data_keys import describe_data
 from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import Deployment, Started
 from overweave.agent.project.containers.written_files import Copied
+from overweave.agent.project.readiness.crash_loops import IS_ANY_STARTING
+from overweave.agent.project.readiness.members import describe_readiness
 from overweave.agent.project.readiness.waiting import Expectation, Sighting, await_services
 from overweave.agent.project.readiness.watching import watch_services
 from overweave.agent.project.services.hooks import Hook, read_stop_hooks
@@ -25,6 +27,7 @@ from overweave.agent.project.services.requests import (
     stop_services,
 )
 from overweave.core.frozen import frozen
+from overweave.core.parallel import run_parallel
 from overweave.projects.addresses.decisions import AddressScope
 from overweave.projects.addresses.publish import publish_addresses
 from overweave.projects.reading.model import Bundle
@@ -95,6 +98,7 @@ class StartServices(ServiceStep):
     no_deps: bool
     seconds: float
     addresses: AddressScope = field(repr=False)
+    lookout: Lookout = field(repr=False, compare=False)
     spared: Collection[str] = ()
     standby: StandbyJudge | None = field(default=None, repr=False, compare=False)
 
@@ -124,6 +128,8 @@ class StartServices(ServiceStep):
         }
 
         def answer(question: Question | str) -> object:
+            if question == IS_ANY_STARTING:
+                return self.lookout.is_starting_elsewhere(context, self.host)
             if isinstance(question, str):
                 return self.standby and self.standby.answer(question)
             return publish_addresses(context, self.project, self.addresses, question)
@@ -198,20 +204,30 @@ def list_incarnations(states: Mapping[str, HostState], places: Sequence[tuple[st
 @dataclass
 class Lookout:
     """The containers that a run has found ready so far, by host. The steps of one plan share it.
-    ``expectations`` hold from then on, and ``seconds`` is the time-out. The run starts services with data
-    on the ``data_hosts``."""
+    ``expectations`` hold from then on, and ``seconds`` is the time-out. The run ``starts`` these services
+    on each host, and those with data on the ``data_hosts``."""
 
     project: RemoteProject
     expectations: Mapping[str, Expectation]
     seconds: float
+    starts: Mapping[str, Sequence[str]]
     data_hosts: Collection[str]
     sightings: dict[str, list[Sighting]] = field(default_factory=dict)
 
     def watch_host(self, context: StepContext, host: str) -> None:
         """Look at a host's containers, for as long as they are still to be watched. Raises their failure."""
-        self.sightings[host] = self.project.call(
-            context, host, watch_services, self.sightings[host], self.expectations, self.seconds
+        arguments = self.sightings[host], self.expectations, self.seconds
+        with self.project.open(context, host, watch_services, *arguments) as request:
+            self.sightings[host] = request.await_answer(lambda _: self.is_starting_elsewhere(context, host))
+
+    def is_starting_elsewhere(self, context: StepContext, host: str) -> bool:
+        """Answer a host's `IS_ANY_STARTING`. Another host that does not answer excuses no crash."""
+        reports = run_parallel(
+            self.starts.keys() - {host},
+            lambda other: self.project.call(context, other, describe_readiness, self.starts[other]),
+            cancel=context.cancel,
         )
+        return any(report["is_in_long_start"] for report in reports.values.values())
 
 
 @frozen
@@ -242,7 +258,7 @@ class AwaitServices(ProjectStep):
             self.project.open(context, self.host, await_services, *arguments) as request,
             watch_data_hosts(context, {*self.lookout.data_hosts} - {self.host}, request.abort),
         ):
-            sightings = request.receive_answer()
+            sightings = request.await_answer(lambda _: self.lookout.is_starting_elsewhere(context, self.host))
         if self.addresses:
             publish_addresses(context, self.project, self.addresses, Question(claims=[], leaving=[]))
         self.lookout.sightings.setdefault(self.host, []).extend(sightings)

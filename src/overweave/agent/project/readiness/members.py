@@ -11,6 +11,7 @@ from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.state import get_label
 from overweave.agent.project.containers.ports import is_listening
 
+from .crash_loops import is_any_in_long_start
 from .health_checks import HealthCheck
 from .waiting import Expectation, await_container, is_ready_now, read_log
 
@@ -21,10 +22,12 @@ RETRY_SECONDS = 1
 
 
 class ReadinessReport(TypedDict):
-    """The longest ``start_period`` of some services, in seconds, and those that are ``listening``."""
+    """The longest ``start_period`` of some services, in seconds, those that are ``listening``, and whether
+    one ``is_in_long_start``."""
 
     start_period: float
     listening: list[str]
+    is_in_long_start: bool
 
 
 def describe_readiness(project: HostProject, services: Collection[str]) -> ReadinessReport:
@@ -38,6 +41,7 @@ def describe_readiness(project: HostProject, services: Collection[str]) -> Readi
     return ReadinessReport(
         start_period=max(periods, default=0) / 1e9,
         listening=sorted({get_label(entry, "service") for entry in listening}),
+        is_in_long_start=is_any_in_long_start(project, entries),
     )
 
 
