@@ -63,3 +63,20 @@ def test_first_predecessor_takes_over_again_after_a_failed_visit(project_hosts, 
 
     tool.run_steps(shop.hosts, plan_release(shop, ["api"]))
     assert not {c.id for host in shop.hosts for c in host.engine.containers}.intersection(first)
+
+
+def test_only_a_service_that_is_scaled_away_takes_the_visits_from_a_release(project_hosts, tmp_path):
+    def write_scaled(version, **scales):
+        environment = {"environment": {"VERSION": str(version)}}
+        write_project(shop.folder, others={n: SERVER | environment | {"scale": scales[n]} for n in scales})
+
+    def is_visited():
+        return any(isinstance(step, RequireSites) for step in plan_release(shop, ["api"]))
+
+    shop = Shop(project_hosts, tmp_path / "shop")
+    write_scaled(1, api=1, console=0)
+    shop.up()
+    write_scaled(2, api=1, console=0)
+    assert is_visited()
+    write_scaled(2, api=0, console=0)
+    assert not is_visited()

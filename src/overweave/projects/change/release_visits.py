@@ -63,13 +63,14 @@ def add_release_visits(
 
 
 def _can_fail(project: ProjectPlan) -> bool:
-    """Return whether a broken site is a reason to undo a plan. One that scales a service to nothing means to
-    take it away."""
-    services = [project.bundle.services[name] for name in project.started]
-    actions = {service.update.failure_action for service in services}
+    """Return whether a broken site is a reason to undo a plan. One that scales a running service to nothing
+    means to take it away."""
+    services, states = project.bundle.services, project.states.values()
+    idle = {name for name in project.started if not services[name].replicas}
+    actions = {services[name].update.failure_action for name in {*project.started} - idle}
     return (
-        any(state.containers for state in project.states.values())
-        and all(service.replicas for service in services)
+        any(state.containers for state in states)
+        and not any(state.runs(name) for state in states for name in idle)
         and "pause" not in actions
         and bool(actions - {"continue"})
     )
