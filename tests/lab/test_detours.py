@@ -9,6 +9,7 @@ from tests.lab import drill
 from tests.lab.differential import clients
 from tests.lab.marks import CURRENT
 from tests.lab.projects import create_project_bed
+from tests.lab.swarms import create_swarm_bed
 from tests.lab.test_addresses import Site
 from tests.lab.test_up import load_clients
 
@@ -112,3 +113,65 @@ def test_stock_proxies_are_led_to_a_serving_replica_and_back(tmp_path, backend):
         shop.await_replica("power loss", 3)
         faults.power_on(bed.hosts[1])
         shop.await_replica("the host is back", 2, seconds=240)
+
+
+CALL = "timeout 2 wget -qO-"
+NGINX = FILES[FILES.index("configs:\n  nginx") : FILES.index("  haproxy:\n")]
+MIXED = f"""\
+x-base: &base {{image: {clients.IMAGE}, restart: always, stop_signal: KILL}}
+x-nginx: &nginx {{<<: *base, depends_on: [web], configs: [{{source: nginx, target: /nginx.conf}}]}}
+services:
+  web:
+    <<: *base
+    command: sh -c 'hostname > /www/index.html; nc -ll -p 7 -e cat & exec httpd -f -p 8000 -h /www'
+    volumes: ["uploads:/uploads"]
+  proxy: {{<<: *nginx, command: [nginx, -c, /nginx.conf, -g, "daemon off;"]}}
+  pod: {{<<: *nginx, command: [nginx, -c, /nginx.conf, -g, "daemon off;"]}}
+  hub:
+    <<: *base
+    network_mode: service:pod
+    command: [socat, "TCP-LISTEN:9,fork", "SYSTEM:{CALL} $$SOCAT_PEERADDR/cgi-bin/who"]
+  node:
+    <<: *base
+    depends_on: [hub]
+    environment: [V]
+    healthcheck: {{test: "socat -u TCP:pod:9 - | grep $$(hostname)", interval: 1s, retries: 15}}
+volumes: {{uploads: }}
+{NGINX}"""
+
+
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_only_a_proxy_is_led_to_another_replica_and_a_hub_calls_a_new_node_back(tmp_path, backend):
+    """The pod has nginx, too, but shares its namespace with the hub."""
+    with create_swarm_bed(CURRENT, tmp_path) as bed:
+        load_clients(bed)
+        (shop := Site(bed, "shop")).write({"compose.yaml": MIXED, ".env": "V=1"})
+        places = {"proxy": "host1", "pod": "host1", "node": "host3", "web": "host2,host3"}
+        entry = {"file": str(shop.folder), "members": [{"except": ["web"]}], "place": places}
+        bed.write(bed.inventory.name, bed.wanted() | {"backend": backend, "compose": [entry]})
+        bed.fab("up", "--yes").ok()
+        shop.write({".env": "V=2"})
+        said = " ".join(bed.fab("up", "--yes", "--drain=1", "--timeout=40").ok().out.split())
+        assert "detours around a failed replica of web: for node (httpd), proxy (nginx) " in said
+        assert "updated without downtime: node" in said
+
+        lost, stand_in = shop.read_address(2, "web"), shop.on(3, "docker exec shop-web-1 hostname").strip()
+
+        def call_lost(client):
+            return shop.on(1, f"docker exec shop-{client}-1 {CALL} {lost}:8000 2> /dev/null || :").strip()
+
+        shop.in_proxy(f"touch /tmp/in; tail -f /tmp/in | nc {lost} 7 > /tmp/out", "--detach")
+        wait_for(lambda: shop.in_proxy("echo before >> /tmp/in; cat /tmp/out || :"), 30, "a connection")
+        others = [str(bed.hosts[n].address) for n in (0, 2)]
+        faults.cut_off_peers(bed.hosts[1], *others)
+        wait_for(lambda: call_lost("proxy") == stand_in, 60, "the detour")
+        shop.in_proxy("echo during >> /tmp/in")
+        assert call_lost("hub") == ""
+        faults.clear_faults(bed.hosts[1])
+        wait_for(lambda: "during" in shop.in_proxy("cat /tmp/out"), 60, "the open connection to go on")
+
+        faults.cut_off_peers(bed.hosts[1], *others)
+        began = time.monotonic()
+        script = "echo lost >> /tmp/in; grep -c :0007.01 /proc/net/tcp || :"
+        wait_for(lambda: shop.in_proxy(script).strip() == "0", 150, "the open connection's end")
+        print(f"reset after {time.monotonic() - began:.0f} s")
