@@ -9,8 +9,8 @@ service has had while it ran.
 5. After a successful change, each remembered address leads to a serving container of its service, unless
    that has members.
 6. `down` leaves no translation and no holder.
-7. No write reaches another replica's data: only a proxy's call leads from a container with data to a host on
-   which its service has run at the same time. 5 yields to that.
+7. No write reaches another replica's data: only a proxy's call leads from a replica's address to a host on
+   which its service has run at the same time. Any replica may have data in memory. 5 yields to that.
 
 Docker frees an address of its own choice as soon as the container stops. So 1 and 5 hold for such an address
 only if a successful command has vacated it, and while its service exists. Otherwise it is *loose*. So is one
@@ -27,14 +27,15 @@ HOLD_LABEL = "io.overweave.hold"
 
 class Run:
     """A container from one start to its end. ``remembered`` has the last run it knows at each address.
-    ``fellows`` are the other hosts on which its service had data when a command last succeeded."""
+    When a command last succeeded, it or its successor was on the host ``home``, beside replicas on the hosts
+    ``fellows``."""
 
     def __init__(self, host, container, endpoint):
         self.host, self.container, self.sandbox = host, container, container.sandbox
         self.addresses, self.is_pinned = [*endpoint.addresses.values()], bool(endpoint.asked)
         self.project, self.service = container.project, (container.project, container.service)
         self.remembered, self.is_loose, self.is_given_up = {}, False, False
-        self.fellows = set()
+        self.home, self.fellows = host, set()
 
     def __str__(self):
         return f"{self.container.name} on {self.host}"
@@ -107,6 +108,8 @@ class Clients:
             known = client.remembered.pop(address, server)
             if known.service != server.service:
                 self._blame(known, f"{server} has got {address}, which {client} remembers of {known}")
+            elif known.is_pinned and not known.is_loose:
+                self._examine_write(client, known, server)
             if server.project:
                 client.remembered[address] = server
 
@@ -147,16 +150,24 @@ class Clients:
     def examine_writes(self, client, targets):
         """Examine where a client's kernel sends some addresses."""
         owners = {address: run for run in self.living for address in run.addresses}
-        for address, target in targets.items() if client.service not in self.proxies else ():
+        for address, target in targets.items():
             known, reached = client.remembered.get(address), owners.get(target)
-            if known and reached and reached.service == known.service and reached.host in known.fellows:
-                self._note(f"what {client} writes to {known} reaches the data of {reached}")
+            if known and reached and reached.service == known.service:
+                self._examine_write(client, known, reached)
+
+    def _examine_write(self, client, meant, reached):
+        if reached.host in meant.fellows and client.service not in self.proxies:
+            self._note(f"what {client} writes to {meant} reaches the data of {reached}")
 
     def _note_fellows(self):
-        runs = [run for run in self.living if run.host in self._hosts and not run.is_given_up]
-        keepers = [run for run in runs if any(mount["RW"] for mount in run.container.mounts)]
-        for run in keepers:
-            run.fellows = {other.host for other in keepers if other.service == run.service} - {run.host}
+        existing = self.network.list_members() if self.network else ()
+        present = [run for run in self.runs if run.container in existing and not run.is_given_up]
+        for run in self.runs:
+            hosts = {other.host for other in present if other.service == run.service}
+            if hosts and run.home not in hosts and not run.fellows:
+                run.home = min(hosts)
+            if run.home in hosts:
+                run.fellows = hosts - {run.home}
 
     def _is_succeeded(self, run, address):
         """Return whether another container of a run's service is at an address, or about to be.

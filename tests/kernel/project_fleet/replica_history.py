@@ -39,7 +39,8 @@ def describe_run(run):
 
 
 class ReplicaHistory(History):
-    """The shards have only their image's volume. ``detours`` counts those that the front has got."""
+    """The shards keep their rows in memory, or with an odd seed in their image's volume. ``detours`` counts
+    those that the front has got."""
 
     weights = {name: WEIGHTS[name] for name in OTHER_EVENTS} | REPLICA_WEIGHTS
 
@@ -47,10 +48,11 @@ class ReplicaHistory(History):
         super().__init__(hosts, folder, seed)
         self.clients.proxies.add(("shop", "front"))
         self.checkout.more["front"], self.detours = {"image": "front"}, 0
+        self.image = "shard-state" if seed % 2 else "shard"
         self.write_shards()
 
     def write_shards(self):
-        self.checkout.more["shard"] = {"image": "shard-state", "environment": {"N": str(next(self.numbers))}}
+        self.checkout.more["shard"] = {"image": self.image, "environment": {"N": str(next(self.numbers))}}
         self.checkout.write()
 
     def begin(self):

@@ -5,6 +5,7 @@ import json
 import pytest
 from tests.unit.projects.address_surveys import (
     BEFORE_RUN,
+    BEGAN,
     DOCKERS,
     DURING_RUN,
     FIRST,
@@ -17,7 +18,7 @@ from tests.unit.projects.address_surveys import (
     make_stranger,
 )
 
-from overweave.agent.model.addresses import Target, compose_tables, parse_book
+from overweave.agent.model.addresses import Claim, Target, compose_tables, parse_book
 from overweave.fleet.fault import Fault
 from overweave.projects.addresses.decisions import AddressDecisions, AddressScope
 from overweave.projects.addresses.translations import choose_holders, translate_addresses
@@ -162,7 +163,7 @@ def test_only_a_proxy_is_led_from_a_hidden_container_to_another_replica(endpoint
     [
         pytest.param([SERVING], ON_TWO, ON_TWO, (SECOND, SECOND), id="its successor"),
         pytest.param([SERVING | {"is_ready": False}], ON_TWO, ON_TWO, (LAST, SECOND), id="one that starts"),
-        pytest.param([], ON_TWO, {"services": {"web": ["b"]}}, (LAST, LAST), id="a fellow without data"),
+        pytest.param([], ON_TWO, {"services": {"web": ["b"]}}, (LAST, None), id="a fellow without mounts"),
         pytest.param([], ON_TWO | WITH_DATA, {"services": {"web": ["b"]}}, (LAST, None), id="one with data"),
         pytest.param([], WITH_DATA, {"services": {"web": ["b"]}}, (LAST, LAST), id="its data has moved"),
     ],
@@ -173,6 +174,41 @@ def test_only_a_proxy_is_led_from_a_former_address_to_other_data(endpoints, befo
     )
     book = parse_book(json.dumps({"net": noted.leases}))["net"]
     assert find_targets(endpoints, book, before | now) == targets
+
+
+def follow_places(*places):
+    """Return the book after `FIRST` was left on a, and web has then had some hosts in turn."""
+    book = {FIRST: IDLE}
+    for hosts in places:
+        leases = make_leases([], {"shop": book}, placement={"services": {"web": [*hosts]}}).leases
+        book = parse_book(json.dumps({"net": leases}))["net"]
+    return book
+
+
+@pytest.mark.parametrize(
+    ("places", "target"),
+    [
+        pytest.param("a ab b", None, id="it got a fellow later"),
+        pytest.param("ab a b", LAST, id="it has moved after its fellow left"),
+        pytest.param("a b ab", LAST, id="it has moved, and a fellow has come to its former host"),
+        pytest.param("a c bc", None, id="it has moved to a host that is away"),
+        pytest.param("a c bc b", None, id="it has moved, got a fellow, and left"),
+        pytest.param("a bc a", SECOND, id="its move was undone"),
+    ],
+)
+def test_former_address_leads_an_application_only_to_where_its_replica_is_now(places, target):
+    hosts = [*places.split()[-1]]
+    book = follow_places(*places.split())
+    assert find_targets([SERVING] * ("a" in hosts), book, {"services": {"web": hosts}})[1] == target
+
+
+@pytest.mark.parametrize(("places", "address"), [("a ab", SECOND), ("a ab b", SECOND), ("a b", FIRST)])
+def test_former_address_is_not_given_to_another_replica(places, address):
+    placement = {"services": {"web": [*places.split()[-1]]}}
+    books = {"shop": follow_places(*places.split())}
+    leases = make_leases([], books, on_b=[make_endpoint("new")], placement=placement)
+    claim = Claim(container="new", network="net", inherited="")
+    assert leases.grant_address(claim, BEGAN)["address"] == address
 
 
 HOLDER = make_stranger(DOCKERS, holds_for="shop", is_client=False)
@@ -275,6 +311,14 @@ def test_expiring_rule_is_no_fault_but_a_run_puts_it_right(table, lease, others,
     decided = decide(table, book={FIRST: lease}, others=others)
     assert list_severities(decided) == []
     assert decided.needs_writing() == needs_writing
+
+
+@pytest.mark.parametrize("takes_detours", [True, False])
+def test_run_takes_the_way_to_another_replica_from_a_client_that_is_no_longer_listed(takes_detours):
+    book = {FIRST: IDLE | {"host": "b", "has_fellows": True}, SECOND: IN_USE | {"container": "new"}}
+    endpoints = [SERVING | {"is_asked": True}, make_stranger(takes_detours=takes_detours)]
+    fleet = make_fleet(endpoints, {"shop": book}, tables={"stranger": {"shop": {FIRST: for_good(SECOND)}}})
+    assert AddressDecisions(fleet, "shop", AddressScope()).needs_writing() != takes_detours
 
 
 def test_check_tells_of_a_detour_and_has_nothing_to_repair():

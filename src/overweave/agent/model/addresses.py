@@ -30,11 +30,15 @@ ends by itself, in case the run was cut off."""
 
 
 class LeaseOfMember(TypedDict, total=False):
-    """Only the lease of a service in a set has the number of its ``member``, which is 0 if nobody knows. One
-    that ``has_fellows`` was used beside replicas on other hosts."""
+    """Only the lease of a service in a set has the number of its ``member``, which is 0 if nobody knows.
+
+    Any other belongs to the replica on its host, or on the host that this has ``moved_to``. It
+    ``has_fellows`` if the service had further hosts when it last had that one.
+    """
 
     member: int
     has_fellows: bool
+    moved_to: str
 
 
 class Lease(LeaseOfMember):
@@ -236,7 +240,14 @@ def _parse_lease(saved: Any) -> Lease:
         lease["member"] = int(saved["member"])
     if saved.get("has_fellows"):
         lease["has_fellows"] = True
+    if "moved_to" in saved:
+        lease["moved_to"] = str(saved["moved_to"])
     return lease
+
+
+def get_home(lease: Lease) -> str:
+    """Return the host of the replica that an address belongs to."""
+    return lease.get("moved_to", lease["host"])
 
 
 def list_member_addresses(book: Book) -> set[str]:

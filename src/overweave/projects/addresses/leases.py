@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from ipaddress import IPv4Address, IPv4Network
 
-from overweave.agent.model.addresses import Claim, Lease, Pin
+from overweave.agent.model.addresses import Claim, Lease, Pin, get_home
 from overweave.agent.model.members import find_member_number
 from overweave.agent.model.placement import Placement
 from overweave.core.grouping import group_by_key
@@ -88,14 +88,9 @@ class Leases:
         number = find_member_number(self.placement, lease["service"], lease["host"])
         noted = lease.copy()
         if number is None:
-            noted.pop("member", None)
+            _follow_replica(noted, self.placement["services"].get(lease["service"], []))
         elif not (lease["is_idle"] and lease.get("member")):
             noted["member"] = number
-        hosts = self.placement["services"].get(lease["service"], [])
-        if lease["host"] in hosts and not lease["is_idle"]:
-            noted.pop("has_fellows", None)
-            if number is None and hosts[1:]:
-                noted["has_fellows"] = True
         # It must win over its copies, and still tell when the address was left.
         return lease if noted == lease else noted | {"changed": lease["changed"] + 0.001}
 
@@ -122,6 +117,8 @@ class Leases:
             lease["member"] = former["member"]
         if former and "has_fellows" in former:
             lease["has_fellows"] = former["has_fellows"]
+        if former and "moved_to" in former:
+            lease["moved_to"] = former["moved_to"]
         return lease if lease == former else self._stamp(lease)
 
     def _has_unrecorded_pin(self, owner: Attached) -> bool:
@@ -161,7 +158,7 @@ class Leases:
 
         An address that was left since the run ``began`` comes last: a client that remembers two replicas
         would reach the same one at both addresses. A member, though, gets its latest address back, and never
-        that of another member.
+        that of another member. Another replica's address is given out only if the subnet has no other.
         """
         claimant = next((m for m in self.members if m.endpoint["container"] == claim["container"]), None)
         if not claimant or not (address := next(self._iter_choices(claimant, claim, began), "")):
@@ -206,9 +203,10 @@ class Leases:
         if member:
             yield from (a for a in reversed(free) if self._can_follow_member(free[a], began))
         idle = [address for address, lease in free.items() if lease["is_idle"] and not self.skips_hosts]
-        yield from (address for address in idle if free[address]["changed"] < began)
+        former = [address for address in idle if member or get_home(free[address]) == claimant.host]
+        yield from (address for address in former if free[address]["changed"] < began)
         yield from iter_free_addresses(network, self.list_taken())
-        yield from idle
+        yield from (*former, *idle)
 
     def _can_follow_member(self, lease: Lease, began: float) -> bool:
         """Return whether a member may take an idle address along. A swarm keeps those of a node that is down.
@@ -233,3 +231,19 @@ class Leases:
             or address in self.occupants
             or any(self.fleet.iter_clients(self.network, lease["changed"] + CLOCK_MARGIN_SECONDS))
         }
+
+
+def _follow_replica(lease: Lease, hosts: Sequence[str]) -> None:
+    """Note in a lease where its replica is, given the hosts of a service without members. Only a service's
+    single replica moves. One that leaves its fellows has no successor, until its host gets one again."""
+    if lease.pop("member", None) is not None:
+        lease["has_fellows"] = True
+    candidates = [get_home(lease), lease["host"]] if lease["is_idle"] else [lease["host"], get_home(lease)]
+    candidates += [] if lease.get("has_fellows") else hosts
+    if home := next((host for host in candidates if host in hosts), ""):
+        lease.pop("moved_to", None)
+        lease.pop("has_fellows", None)
+        if home != lease["host"]:
+            lease["moved_to"] = home
+        if hosts[1:]:
+            lease["has_fellows"] = True

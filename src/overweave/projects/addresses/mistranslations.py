@@ -34,7 +34,7 @@ class TableJudge:
 
     An update hides a container with a rule that expires. `check` accepts those, since an update may be under
     way. A run that writes the tables ``judges_expiry``: such a rule is also wrong if it hides a container for
-    no reason, or stands in for one that has to last.
+    no reason, or stands in for one that has to last. So is a lasting one that this client is not to have.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class TableJudge:
             if address in self._of_members and (self._judges_expiry or not rule["expires"]):
                 if rule != wanted.get(address):
                     yield Mistranslation(client, address, rule["address"], None, is_of_member=True)
-            elif not self._leads_to_service(address, rule):
+            elif not self._leads_to_service(address, rule) or self._is_surplus(rule, wanted.get(address)):
                 yield Mistranslation(client, address, rule["address"], self._translations.get(address))
         for address, rule in wanted.items():
             if not rule["expires"] and self._lacks_lasting_rule(client, address, present.get(address)):
@@ -75,6 +75,9 @@ class TableJudge:
         else:
             return False
         return bool(service) and self._services.get(rule["address"]) == service
+
+    def _is_surplus(self, rule: Target, wanted: Target | None) -> bool:
+        return self._judges_expiry and not (rule["expires"] or wanted)
 
     def _lacks_lasting_rule(self, client: Attached, address: str, rule: Target | None) -> bool:
         if rule:

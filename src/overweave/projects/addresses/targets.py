@@ -6,10 +6,9 @@ from collections.abc import Iterator
 from itertools import cycle
 from typing import NamedTuple
 
-from overweave.agent.model.addresses import Pin
+from overweave.agent.model.addresses import Pin, get_home
 from overweave.agent.model.data_keys import parse_key
 from overweave.agent.model.detours import is_interchangeable
-from overweave.agent.model.placement import keeps_data
 
 from .fleet import Attached
 from .leases import Leases
@@ -24,13 +23,13 @@ class Choice(NamedTuple):
 
 class Targets:
     """Deals out the ``own`` containers of a service in turn: a client that remembers two replicas gets two
-    others. While a service is on several hosts, a replica's successor is on the same host."""
+    others. While a service is on several hosts, a replica's successor is on the same host. No other will do,
+    with mounts or without: it may have its data in memory."""
 
     def __init__(self, leases: Leases, service: str, own: list[Attached]) -> None:
         self._leases, self._service, self._own = leases, service, own
         self._placed = leases.placement["services"].get(service, [])
         self._is_interchangeable = is_interchangeable(leases.placement, service)
-        self._are_distinct = keeps_data(leases.placement, service) or not self._is_interchangeable
         self._best = self._list_best()
         self._turns: dict[str, Iterator[Pin]] = {}
 
@@ -45,15 +44,15 @@ class Targets:
 
     def _choose(self, address: str, host: str, *, is_occupied: bool) -> Choice:
         lease = self._leases.leases.get(address)
-        has_own_data = self._are_distinct and bool(lease and lease.get("has_fellows"))
-        stays = host in self._placed and (has_own_data or len(self._placed) > 1)
+        host, has_fellows = (get_home(lease), lease.get("has_fellows")) if lease else (host, False)
+        stays = host in self._placed and len(self._placed) > 1
         local = self._deal(host) if stays else None
         best = local if local in self._best else self._deal("")
         if is_occupied:
-            is_apart = (stays or has_own_data) and local != best
+            is_apart = (stays or has_fellows) and local != best
             successor = None if is_apart or self._has_volume_per_container() else best
         else:
-            successor = local or (None if has_own_data else best)
+            successor = local or (None if has_fellows else best)
         return Choice(best if self._is_interchangeable else successor, successor)
 
     def _has_volume_per_container(self) -> bool:
