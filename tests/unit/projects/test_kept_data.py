@@ -9,7 +9,10 @@ from overweave.agent.model.members import answers_for_members
 from overweave.agent.model.needs import HostImage
 from overweave.agent.model.placement import keeps_data
 from overweave.agent.model.record_format import complete_record, make_empty_record
+from overweave.projects.change.plan import list_unanswered
+from overweave.projects.data.choices import Choices
 from overweave.projects.data.memory import make_place
+from overweave.projects.data.rules import Answer
 from overweave.projects.planning.strategy import ORDER_LINE, choose_strategy
 from overweave.projects.reading.kept_data import find_kept_data, find_network_owners, list_present_keepers
 from overweave.projects.survey.facts import DataState, User
@@ -55,6 +58,13 @@ def test_writable_volumes_and_paths_count(tmp_path, mount, what):
 def test_volume_of_an_image_counts_unless_something_else_is_mounted_there(tmp_path, settings, reasons):
     host = replace(make_host(), images={"x": HostImage("id", volumes=("/data",))})
     assert list_reasons(find_kept_data({"a": host}, read_services(tmp_path, web=settings))) == reasons
+
+
+def test_project_that_seems_new_names_a_writer_of_all_its_data(tmp_path):
+    common = "volumes: ['data:/d']"
+    bundle = read_services(tmp_path, db=common, dump=common, cache="volumes: [/d]", web="")
+    assert list_unanswered(bundle, {"a": make_host()}, Choices()) == ["cache", "db"]
+    assert list_unanswered(bundle, {"a": make_host()}, Choices({Answer.EMPTY: ["db", "cache"]})) == []
 
 
 def test_files_in_a_container_count_once_somebody_has_looked():

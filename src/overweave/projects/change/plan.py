@@ -52,6 +52,7 @@ from overweave.projects.planning.packing import Packer, list_guests
 from overweave.projects.planning.plan import plan_project
 from overweave.projects.planning.proxies import give_fleet_socket, require_fleet_socket
 from overweave.projects.planning.starts import awaits_adoption
+from overweave.projects.reading.kept_data import find_kept_data
 from overweave.projects.reading.model import Bundle
 from overweave.projects.reading.updates import parse_watch_option
 from overweave.projects.releases.running import require_taken_over
@@ -260,7 +261,7 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
             around = replace(around, has_detours=monitor.on and monitor.detours)
         if not any(state.containers or state.record["placement"]["serial"] for state in states.values()):
             around = replace(around, namesake=_find_namesake(session, order, states, neighbours))
-            unheard_of += _list_unanswered(order.bundle, order.intent.choices)
+            unheard_of += list_unanswered(order.bundle, states, order.intent.choices)
         adoptions[bundle.name] = adoption = _examine_adoption(session, order, states)
         if adoption and not order.intent.drops_settings:
             refusals += adoption.list_refusals(order.intent.choices)
@@ -424,8 +425,10 @@ def _plan_packages(
     return steps
 
 
-def _list_unanswered(bundle: Bundle, choices: Choices) -> list[str]:
-    writers = {storage.users[0] for storage in bundle.storage.values() if storage.is_writable}
+def list_unanswered(bundle: Bundle, states: States, choices: Choices) -> list[str]:
+    """Return a writer of each of a new project's data, unless an option says what it starts on."""
+    kept = (data for found in find_kept_data(states, bundle).values() for data in found)
+    writers = {min(names) for names in group_by_key((data.key, data.service) for data in kept).values()}
     return [choices.qualify(name) for name in sorted(writers) if not choices.gives_up_host(name)]
 
 

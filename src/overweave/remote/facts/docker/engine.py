@@ -39,6 +39,7 @@ class Container:
       of the engine is what stops it.
     - ``mode``: the network with which it was created, as in ``--network``.
     - ``has_data``: whether it writes to a volume, or to a folder of the host where servers keep their data.
+      This is a hint for warnings about plain Compose's containers, of which there are no files and no record.
     - ``socket``: the host's path of the Docker socket or fleet socket that it has mounted, if any.
     """
 
