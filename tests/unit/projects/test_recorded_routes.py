@@ -4,9 +4,9 @@ import pytest
 from tests.unit.projects.test_reliance import read_shop
 from tests.unit.projects.test_up_plan import make_host
 
+from overweave.agent.model.programs import NGINX_PROXY
 from overweave.agent.model.record_format import make_empty_record
 from overweave.agent.project.visits.entrances import Entrance
-from overweave.agent.project.visits.routes import NGINX_PROXY
 from overweave.agent.project.visits.visitor import list_recorded_claims
 from overweave.projects.visits.settings import make_visit_settings
 

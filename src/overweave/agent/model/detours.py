@@ -9,6 +9,7 @@ import re
 from typing import TYPE_CHECKING
 
 from .members import answers_for_members
+from .programs import PROXY_PROCESSES
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -17,11 +18,6 @@ if TYPE_CHECKING:
 
 DETOUR_SECONDS = 30
 """A detour outlasts a restart of the monitor, but not its end."""
-PROXIES = re.compile(
-    r"nginx(-debug)?|openresty|angie|haproxy|apache2|httpd(\.(event|worker|prefork))?|lighttpd|caddy|traefik"
-    r"|envoy|varnishd|cloudflared"
-)
-"""The kernel's names for the processes of proxies."""
 BYSTANDERS = re.compile(
     # What starts and supervises them. A script has its file's name, of which the kernel keeps 15 characters.
     r"(a|ba|da)?sh|.*\.sh|.*entrypo.*|(docker|dumb)-init|tini(-static)?|catatonit|pause|supervisord|forego"
@@ -42,7 +38,7 @@ def recognize_proxy(programs: Collection[str]) -> str:
     """Return the name of the proxy among the programs of a network namespace; "" if anything else there may
     call a service. A detour would hold for that, too."""
     callers = sorted(name for name in programs if not BYSTANDERS.fullmatch(name))
-    return callers[0] if callers and all(map(PROXIES.fullmatch, callers)) else ""
+    return callers[0] if callers and PROXY_PROCESSES.issuperset(callers) else ""
 
 
 def is_interchangeable(placement: Placement, service: str) -> bool:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from overweave.agent.model.detours import BYSTANDERS, INTERPRETERS, PROXIES, recognize_proxy
+from overweave.agent.model.detours import BYSTANDERS, INTERPRETERS, recognize_proxy
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
+from overweave.agent.model.programs import PROXY_PROCESSES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -75,7 +76,7 @@ class ClientJudge:
         found: dict[int, str] = {}
         while pending:
             pid, parent, name = pending.pop()
-            is_proxy = PROXIES.fullmatch(name)
+            is_proxy = name in PROXY_PROCESSES
             # A worker has the libraries of its master.
             is_master = is_proxy and found.get(parent) != name
             if not (is_proxy or BYSTANDERS.fullmatch(name)) or (is_master and _may_run_application(pid)):

@@ -7,24 +7,21 @@ import json
 import re
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.programs import LABEL_PREFIXES, ROUTE_PREFIXES, TRAEFIK
 from overweave.agent.model.shared_containers import API_SOCKET
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-TRAEFIK = "traefik"
-ROUTE_PREFIXES = {TRAEFIK: "traefik.", "caddy-docker-proxy": "caddy"}
-"""The name of each proxy, and how the labels for it begin."""
-LABEL_PREFIXES = {**ROUTE_PREFIXES, "prometheus": "prometheus"}
-"""The same for all programs that find containers by their labels."""
+    from collections.abc import Container, Mapping
 
 
-def recognize_program(image: str, labels: Mapping[str, str], command: str = "") -> str:
-    """Return which of the `LABEL_PREFIXES` a container runs; "" if none."""
+def recognize_program(
+    image: str, labels: Mapping[str, str], command: str = "", among: Container[str] = LABEL_PREFIXES
+) -> str:
+    """Return which of some known programs a container runs; "" if none."""
     # An image that is built from the program's, or whose tag has moved, still has its title.
     words = (image, labels.get("org.opencontainers.image.title", ""), *command.split()[:2])
     names = (re.split("[:@]", word.rpartition("/")[2])[0].lower() for word in words)
-    return next((name for name in names if name in LABEL_PREFIXES), "")
+    return next((name for name in names if name in among), "")
 
 
 def is_traefik(entry: Any) -> bool:
@@ -38,7 +35,7 @@ def has_fleet_socket(entry: Any) -> bool:
 def list_routes(entry: Any) -> list[tuple[str, str]]:
     """Return the labels that tell a proxy how to call a container."""
     labels = (entry.get("Labels") or {}).items()
-    return sorted(label for label in labels if label[0].lower().startswith(tuple(ROUTE_PREFIXES.values())))
+    return sorted(label for label in labels if label[0].lower().startswith(ROUTE_PREFIXES))
 
 
 def digest_routes(entry: Any) -> str:

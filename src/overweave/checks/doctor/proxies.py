@@ -9,8 +9,9 @@ from shlex import quote
 
 from overweave.agent.model.labels import SWARM_TASK_LABEL
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
+from overweave.agent.model.programs import LABEL_PREFIXES, TRAEFIK
 from overweave.agent.model.shared_containers import API_SOCKET, identify_service, is_started_by_up
-from overweave.agent.runtime.proxies import LABEL_PREFIXES, TRAEFIK, recognize_program
+from overweave.agent.runtime.proxies import recognize_program
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line

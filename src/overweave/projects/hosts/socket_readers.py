@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
 from typing import NamedTuple
 
+from overweave.agent.model.programs import ROUTERS
 from overweave.agent.model.reliance import Neighbour
 from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.checks.doctor.proxies import GO_BETWEEN
@@ -36,10 +37,8 @@ class Kind(NamedTuple):
 
 
 KINDS = (
-    Kind(("traefik",), "traefik.", takes_fleet_socket=True),
-    Kind(("caddy-docker-proxy",), "caddy", takes_fleet_socket=True),
-    Kind(("nginx-proxy", "docker-gen"), variable="VIRTUAL_HOST"),
-    Kind(("nginx-proxy", "docker-gen"), variable="VIRTUAL_HOST_MULTIPORTS"),
+    *(Kind((p.name,), p.prefix, takes_fleet_socket=True) for p in ROUTERS.values() if p.prefix),
+    *(Kind((p.name, "docker-gen"), variable=name) for p in ROUTERS.values() for name in p.variables),
     *(Kind((name,), f"{name}.", is_proxy=False) for name in ("ofelia", "chadburn", "deck-chores")),
 )
 

@@ -6,8 +6,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from overweave.agent.model.placement import VisitSettings
+from overweave.agent.model.programs import NGINX_PROXY
 from overweave.agent.model.visits import ListedVisit
-from overweave.agent.project.visits.routes import NGINX_PROXY, list_routes, recognize_proxy
+from overweave.agent.project.visits.routes import list_routes
+from overweave.agent.runtime.proxies import recognize_program
 from overweave.core.compose import WantedVisits
 from overweave.core.errors import Refused
 from overweave.inventory.compose.normalize import index_settings
@@ -28,7 +30,7 @@ def make_visit_settings(
     }
     proxies = {*last["local_proxies"]} - bundle.services.keys()
     proxies |= {
-        n for n, s in bundle.services.items() if recognize_proxy(s.image, s.labels, "") == NGINX_PROXY
+        n for n, s in bundle.services.items() if recognize_program(s.image, s.labels, among=[NGINX_PROXY])
     }
     settings = VisitSettings(
         is_off=last["is_off"],

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.model.placement import VisitSettings, make_empty_settings
+from overweave.agent.model.programs import TRAEFIK
 from overweave.agent.model.visits import ListedVisit, Route, Site, Visit
-from overweave.agent.runtime.proxies import TRAEFIK
 
 from .entrances import ALL_ADDRESSES, Binding, Entrance
 from .protocols import choose_scheme

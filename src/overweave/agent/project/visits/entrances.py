@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from overweave.agent.model.programs import ROUTERS
 from overweave.agent.project.base.state import get_label, get_name
+from overweave.agent.runtime.proxies import recognize_program
 
 from .protocols import find_checked_ports
-from .routes import list_routes, recognize_proxy
+from .routes import list_routes
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping, Sequence
@@ -94,7 +96,9 @@ class ContainerReader:
                 "",
                 key,
                 checked=find_checked_ports((config.get("Healthcheck") or {}).get("Test") or (), variables),
-                proxy=recognize_proxy(config.get("Image", ""), entry["Labels"], entry.get("Command", "")),
+                proxy=recognize_program(
+                    config.get("Image", ""), entry["Labels"], entry.get("Command", ""), ROUTERS
+                ),
                 namespace=(container.get("NetworkSettings") or {}).get("SandboxKey", ""),
             )
             self._entrances[key] = endpoints, entrance

@@ -5,29 +5,20 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
+from overweave.agent.model.programs import CADDY, NGINX_PROXY, TRAEFIK
 from overweave.agent.model.visits import Route
-from overweave.agent.runtime.proxies import ROUTE_PREFIXES, TRAEFIK, recognize_program
 
 from .traefik_rules import find_targets
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-CADDY, NGINX_PROXY = "caddy-docker-proxy", "nginx-proxy"
 MAX_ROUTES, MAX_RULE_LENGTH = 20, 4096
 """For each service."""
 HOST_NAME = re.compile(r"[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9_])?")
 PATH = re.compile(r"/[\w./~%@:+=,-]{0,200}", re.ASCII)
 ROUTER_RULE = re.compile(r"traefik\.http\.routers\.[^.]+\.rule")
 CADDY_SITE = re.compile(r"caddy(_\d+)?")
-
-
-def recognize_proxy(image: str, labels: Mapping[str, str], command: str) -> str:
-    """Return which of the proxies that find their services by themselves a container runs; "" if none."""
-    if re.split("[:@]", image.rpartition("/")[2])[0] == NGINX_PROXY:
-        return NGINX_PROXY
-    program = recognize_program(image, labels, command)
-    return program if program in ROUTE_PREFIXES else ""
 
 
 def list_routes(

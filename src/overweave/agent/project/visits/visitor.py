@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.programs import NGINX_PROXY
 from overweave.agent.model.shared_containers import is_one_off
 from overweave.agent.model.visits import Route, Site, Visit, VisitOrder
 from overweave.agent.project.base.state import get_label, get_name, is_of_service
@@ -14,7 +15,6 @@ from .entrances import ContainerReader, Entrance
 from .notes import read_notes
 from .repeats import VisitRepeater
 from .request import VISIT_SECONDS, make_visit
-from .routes import NGINX_PROXY
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence

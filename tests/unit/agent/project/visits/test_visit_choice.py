@@ -4,12 +4,14 @@ import pytest
 
 from overweave.agent.model.host_health import CERTIFICATE, UNANSWERED, UNEXPECTED
 from overweave.agent.model.placement import make_empty_settings
+from overweave.agent.model.programs import ROUTERS
 from overweave.agent.model.visit_health import DAY_SECONDS, judge_visits
 from overweave.agent.model.visits import HUNG_UP, Answer, ListedVisit, Route, Site, Visit
 from overweave.agent.project.visits.choice import Claim, VisitChooser
 from overweave.agent.project.visits.entrances import Binding, Entrance, list_bindings
 from overweave.agent.project.visits.protocols import find_checked_ports
-from overweave.agent.project.visits.routes import list_routes, recognize_proxy
+from overweave.agent.project.visits.routes import list_routes
+from overweave.agent.runtime.proxies import recognize_program
 
 NOW = 1_800_000_000
 WEB = Visit("shop", "web", "shop-web-1", "id", "0.0.0.0", 8081, 80, "http")
@@ -156,7 +158,8 @@ def test_path_is_one_that_traefiks_rule_matches(rule, routes):
 
 def test_proxies_are_recognized_by_their_images():
     images = ("traefik:v3", "nginxproxy/nginx-proxy:1.6", "prom/prometheus", "nginx")
-    assert [recognize_proxy(image, {}, "") for image in images] == ["traefik", "nginx-proxy", "", ""]
+    found = [recognize_program(image, {}, among=ROUTERS) for image in images]
+    assert found == ["traefik", "nginx-proxy", "", ""]
 
 
 def test_proxy_is_asked_for_the_names_on_its_networks():
