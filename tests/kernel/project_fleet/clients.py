@@ -161,7 +161,8 @@ class Clients:
 
     def _note_fellows(self):
         existing = self.network.list_members() if self.network else ()
-        present = [run for run in self.runs if run.container in existing and not run.is_given_up]
+        latest = {run.container.id: run for run in self.runs if run.container in existing}.values()
+        present = [run for run in latest if not run.is_given_up and (run.is_alive or run.host in self._hosts)]
         for run in self.runs:
             hosts = {other.host for other in present if other.service == run.service}
             if hosts and run.home not in hosts and not run.fellows:
