@@ -122,7 +122,7 @@ def miss_release(sites):
         sites.bed.run("check", *sites.hosts)
     )
     sites.up().ok()
-    assert sites.on(3, "docker exec sites-web-1 printenv V") == "2\n"
+    assert sites.on(3, "docker exec sites-web-1 sh -c 'echo $V'") == "2\n"
     wait_for(lambda: not is_reported(), 60, "the end of the monitor's error")
 
 
