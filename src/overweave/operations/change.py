@@ -124,7 +124,7 @@ class ChangeProjects(Operation[PlannedChange, ChangeResult]):
         rounds = _Rounds(session, confirm, work, visits, answered, self.describe_stranded)
         has_moved = any(isinstance(step, ReattachContainer | RemoveOldCopy) for step in networks.plan.steps)
         if has_moved or not first.whole.is_complete:
-            first = plan_round(session, change, self.orders)
+            first = plan_round(session, change, _remember_macs(self.orders, first.whole))
             if not first.whole.is_complete:
                 raise Refused(
                     "some host has no Python 3.8 or later",
@@ -135,6 +135,13 @@ class ChangeProjects(Operation[PlannedChange, ChangeResult]):
         # A deployment may have installed Python since the agents started.
         result = _judge_change(session, planned, work, visits, None if networks.plan else self.agents)
         return Applied(Plan(networks.plan.stages + planned.plan.stages), result, networks.proof)
+
+
+def _remember_macs(orders: Sequence[Order], planned: ChangePlan) -> list[Order]:
+    """Return the orders with the MAC addresses that the way back from an adoption needs, and that the move to
+    other networks has dropped."""
+    macs = {project.name: project.adoption.macs for project in planned.projects if project.adoption}
+    return [replace(o, intent=replace(o.intent, macs=macs.get(o.bundle.name, {}))) for o in orders]
 
 
 @contextlib.contextmanager

@@ -47,6 +47,7 @@ class Adoption:
     - ``differences``: between their containers and the user's files.
     - ``release``: what the run keeps of them; None if an earlier one has done that, or for an ``obstacle``.
     - ``recreations``: whether they get new containers, as far as that is known.
+    - ``macs``: by network, the MAC addresses that they have asked for. Docker forgets those in a move.
     """
 
     project: str
@@ -55,6 +56,7 @@ class Adoption:
     release: AdoptedRelease | None = None
     obstacle: str = ""
     recreations: Mapping[Pair, bool] = field(default_factory=dict)
+    macs: Mapping[Pair, Mapping[str, str]] = field(default_factory=dict)
 
     @property
     def spared(self) -> set[Pair]:

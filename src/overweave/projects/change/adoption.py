@@ -57,6 +57,8 @@ def examine_adoption(session: Session, bundle: Bundle, states: States, intent: I
     session.progress("", Activity(f"comparing the containers of {bundle.name} with your files"))
     by_host = session.each(states, lambda host: _find_adoptees(session, bundle, states, host)).all()
     adoptees = [adoptee for own in by_host.values() for adoptee in own]
+    for adoptee in adoptees:
+        adoptee.found["macs"].update(intent.macs.get((adoptee.name, adoptee.host), {}))
     if not (compared := [adoptee for adoptee in adoptees if adoptee.wanted]):
         return None
     origins = dict.fromkeys((adoptee.host, read_origin(adoptee.labels)) for adoptee in compared)
@@ -73,7 +75,8 @@ def examine_adoption(session: Session, bundle: Bundle, states: States, intent: I
         differences = {
             (a.name, a.host): _compare_adoptee(session, bundle, a, programs[a.name, a.host]) for a in compared
         }
-        adoption = Adoption(bundle.name, differences, host_files=list(dict.fromkeys(files)))
+        macs = {(adoptee.name, adoptee.host): adoptee.found["macs"] for adoptee in adoptees}
+        adoption = Adoption(bundle.name, differences, host_files=list(dict.fromkeys(files)), macs=macs)
         if not unrecorded:
             return adoption
         try:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field
 from pathlib import Path
 from typing import NamedTuple
@@ -69,6 +69,7 @@ class Intent:
     - ``forced``: the services that are recreated even if nothing has changed.
     - ``stopped``: the services that get containers on a new host, and don't start.
     - ``volumes``: those of the images that this run has pulled or built already.
+    - ``macs``: the `Adoption.macs` from before this run has moved the containers to other networks.
     - ``moves_tags_back``: the images' names mean the target's images again, also if we did not build them.
     - ``restored``: the services whose image of the target is pulled by its digest, since no host has it.
     - ``refetched``: the services that take a new image if no host has that of the target.
@@ -93,6 +94,7 @@ class Intent:
     forced: Collection[str] = ()
     stopped: Collection[str] = ()
     volumes: Volumes = field(default_factory=dict)
+    macs: Mapping[tuple[str, str], Mapping[str, str]] = field(default_factory=dict)
     pull: bool = False
     moves_tags_back: bool = False
     restored: Collection[str] = ()
