@@ -322,6 +322,31 @@ def cut_off(shop, number):
         faults.clear_faults(host)
 
 
+def add_cache(shop):
+    """Give `web` a volume as the page says for a cache, which must not cost it its detours."""
+    with shop.edit("compose.yaml") as project:
+        project["services"]["web"] |= FILE_SERVER["services"]["web"] | {"volumes": ["cache:/cache"]}
+        project["volumes"]["cache"] = {}
+    with shop.edit("inventory/overweave.yml") as inventory:
+        inventory["compose"][0] |= yaml.safe_load(re.findall("`(separate_data: .*?)`", PAGE)[0])
+    with shop.measure("a volume for web"), shop.expect_restarts("web@1", "web@2"):
+        shop.follow("Release")
+
+
+def reboot_one_host_and_lose_another(shop):
+    """After a reboot, Docker may start nginx before `web`. It then knows only the other host's replica."""
+    with shop.measure("a reboot of host2", LOSS_GAP_SECONDS):
+        drill.power_off_hosts(shop.bed.hosts[1:2], hard=False)
+        drill.power_on_hosts(shop.bed.hosts[1:2])
+        shop.await_redundancy()
+        shop.on(
+            2,
+            "web=$(docker ps -qf name=shop-web); docker stop $web; "
+            "docker restart $(docker ps -qf name=shop-nginx); sleep 3; docker start $web",
+        )
+    cut_power(shop, 1)
+
+
 def assert_check_names_loss(shop, number):
     """As the visitor does, `check` must find the shop on the remaining hosts, and nothing else at fault."""
     outcome, report = shop.check()
@@ -346,6 +371,8 @@ def test_visitor_keeps_ordering_through_changes_and_losses(backend, tmp_path):
         for number in (1, 2, 3):
             cut_power(shop, number)
         cut_off(shop, shop.find_primary())
+        add_cache(shop)
+        reboot_one_host_and_lose_another(shop)
         assert not shop.misses, "\n".join(shop.misses)
 
 
