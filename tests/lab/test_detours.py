@@ -54,6 +54,7 @@ configs:
         timeout server 30s
         server web web:8000 check
 """
+CALL = "timeout 2 wget -qO-"
 FETCH = "for p in 80 81; do timeout 1 wget -qO- 127.0.0.1:$p || echo lost; done"
 
 
@@ -114,8 +115,15 @@ def test_stock_proxies_are_led_to_a_serving_replica_and_back(tmp_path, backend):
         faults.power_on(bed.hosts[1])
         shop.await_replica("the host is back", 2, seconds=240)
 
+        # An application may mean the replica that it calls, also one without a mount.
+        shop.on(1, f"docker run -d --name app --network shop_default {clients.IMAGE} nc -ll -p 7")
+        call = f"docker exec app {CALL} {shop.read_address(2, 'web')}:8000 2> /dev/null || :"
+        assert shop.on(1, call).strip() == shop.pages[2]
+        shop.up(*shop.place(web=3)).ok()
+        shop.await_replica("the replica has left its host", 3)
+        assert shop.on(1, call) == ""
 
-CALL = "timeout 2 wget -qO-"
+
 NGINX = FILES[FILES.index("configs:\n  nginx") : FILES.index("  haproxy:\n")]
 MIXED = f"""\
 x-base: &base {{image: {clients.IMAGE}, restart: always, stop_signal: KILL}}
