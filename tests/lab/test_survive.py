@@ -371,8 +371,16 @@ def test_visitor_keeps_ordering_through_changes_and_losses(backend, tmp_path):
         for number in (1, 2, 3):
             cut_power(shop, number)
         cut_off(shop, shop.find_primary())
-        add_cache(shop)
-        reboot_one_host_and_lose_another(shop)
+        assert not shop.misses, "\n".join(shop.misses)
+
+
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_shop_with_a_volume_survives_a_reboot_and_then_the_loss_of_another_host(backend, tmp_path):
+    with create_swarm_bed(CURRENT, tmp_path, hosts=4) as bed:
+        shop = Shop(bed)
+        shop.prepare(backend)
+        for stage in (start, add_cache, reboot_one_host_and_lose_another):
+            stage(shop)
         assert not shop.misses, "\n".join(shop.misses)
 
 
