@@ -16,7 +16,7 @@ from overweave.agent.linux.conntrack import delete_stale_connections
 from overweave.agent.linux.translations import write_translations
 from overweave.agent.model.addresses import Target, locate_book
 from overweave.agent.model.record_format import locate_record
-from overweave.core.compose import ComposeSource, ListedMembers
+from overweave.core.compose import ComposeSource, ListedDetours, ListedMembers
 from overweave.projects.check.addresses import find_address_faults
 
 pytestmark = pytest.mark.kernel
@@ -40,6 +40,7 @@ class Cluster(Shop):
         self.clients, self.services = Clients([], KINDS[kind](NETWORK).add_hosts(hosts)), services
         self.clients.members = {("shop", name) for name in members}
         self.listed, self.version, self.plans = ListedMembers(), 0, []
+        self.detours = None
         self.folder.mkdir()
         self.write_release()
 
@@ -54,7 +55,7 @@ class Cluster(Shop):
         hosts = [host for host in self.hosts if host not in away]
         session = open_session(hosts, [host.name for host in away])
         with self.clients.watch(hosts, "shop"):
-            source = ComposeSource(self.folder, members=self.listed)
+            source = ComposeSource(self.folder, members=self.listed, detours=self.detours)
             outcome = tool.run_command(session, source, shlex.split(command))
         assert self.clients.broken == []
         return outcome.planned.projects[0]
@@ -212,13 +213,16 @@ def test_running_member_gets_its_name_only_with_its_next_update(project_hosts, t
 
 
 @on_both
-def test_clients_follow_a_replica_that_is_taken_off_a_skipped_host(project_hosts, tmp_path, kind):
-    cluster = Cluster(project_hosts, tmp_path, kind, {"web": {"image": "web"}, "proxy": {"image": "nginx"}})
-    cluster.run("up --place=web=b,c --place=proxy=a")
+def test_only_a_proxy_leaves_a_replica_that_is_taken_off_a_skipped_host(project_hosts, tmp_path, kind):
+    services = {"web": {"image": "web"}, "proxy": {"image": "nginx"}, "app": {"image": "app"}}
+    cluster = Cluster(project_hosts, tmp_path, kind, services)
+    cluster.detours, cluster.clients.proxies = ListedDetours(("proxy",)), {("shop", "proxy")}
+    cluster.run("up --place=web=b,c --place=proxy=a --place=app=a")
     addresses = cluster.list_addresses("web")
     cluster.clients.lose_host("c", "web")
     assert not cluster.run("up --skip-unreachable --place=web=b", away=[cluster.c]).started
     assert cluster.call("proxy", addresses["c"]) == addresses["b"]
+    assert cluster.call("app", addresses["c"]) == addresses["c"]
 
 
 def test_member_without_data_keeps_its_name_on_a_lost_host_and_gets_it_back_there(project_hosts, tmp_path):
