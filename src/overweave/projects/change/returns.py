@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Set
+from collections.abc import Collection, Iterator, Mapping, Set
 from typing import NamedTuple
 
 from overweave.agent.model.releases import ROLLBACK, UP
+from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.projects.planning.model import ProjectPlan
-from overweave.projects.reading.kept_data import find_kept_data
+from overweave.projects.reading.kept_data import KeptData, find_kept_data, list_own
 from overweave.projects.releases.history import find_history, get_attempt
 from overweave.projects.releases.moves import list_former_hosts
 from overweave.projects.survey.facts import States
@@ -17,12 +18,21 @@ Comparisons = Mapping[str, Mapping[str, str]]
 """The answer of `compare_censuses`, by host."""
 
 
+class Tie(NamedTuple):
+    """A ``service`` can't go back while the ``holder`` stays. ``what`` is the thing that they share."""
+
+    service: str
+    holder: str
+    what: str
+
+
 class Returns(NamedTuple):
     """The ``upgraded`` services have data on which another version than that of the release has run.
     ``staying`` says why some of them must keep it."""
 
     upgraded: Set[str] = frozenset()
     staying: Mapping[str, str] = {}
+    ties: Collection[Tie] = ()
 
 
 def list_replaced(project: ProjectPlan, states: States) -> set[tuple[str, str]]:
@@ -48,13 +58,55 @@ def judge_returns(
     upgraded |= {name for name in touched if any(data.is_present for data in kept.get(name, ()))}
     staying = {name: why for name in upgraded if (why := _find_reason(project, states, comparisons, name))}
     # The others would lose their network with the container that owns it.
-    tied = {
-        name: f"it shares its network namespace with {data.service}"
-        for name in upgraded
-        for data in kept.get(name, ())
-        if data.service in staying
+    ties = [
+        Tie(name, data.service, "its network namespace") for name in upgraded for data in kept.get(name, ())
+    ]
+    ties += _list_data_ties(project, states, comparisons)
+    return Returns(upgraded, add_tied(staying, ties), ties)
+
+
+def add_tied(staying: Mapping[str, str], ties: Collection[Tie]) -> dict[str, str]:
+    """Return the ``staying`` services and all that must stay with them, each with its reason."""
+    found, by_holder = dict(staying), group_by_key((tie.holder, tie) for tie in ties)
+    holders = sorted(found)
+    for holder in holders:
+        for tie in by_holder.get(holder, ()):
+            if tie.service not in found:
+                found[tie.service] = f"it shares {tie.what} with {holder}"
+                holders.append(tie.service)
+    return found
+
+
+def _list_data_ties(project: ProjectPlan, states: States, comparisons: Comparisons) -> Iterator[Tie]:
+    """Yield the services with a new image that mount what another such one writes to. Their own census does
+    not show what that has written before they were replaced."""
+    services, hosts = project.bundle.services, _locate_new_images(states)
+    compared = {name for found in comparisons.values() for name in found}
+    bound = {n for n in hosts.keys() & services if n in compared or not services[n].update.may_go_back}
+    kept = find_kept_data(project.states, project.bundle, hosts=project.hosts)
+    for data in (data for name in sorted(hosts) for data in list_own(kept, name) if data.key):
+        for name in sorted(_list_users(project, data) & bound):
+            if data.is_shared or hosts[name] & hosts[data.service]:
+                yield Tie(name, data.service, data.what)
+
+
+def _locate_new_images(states: States) -> dict[str, set[str]]:
+    """Return the hosts on which each service has started with another image than that of the release."""
+    released, hosts = find_history(states)["running"], dict[str, set[str]]()
+    for host, state in states.items():
+        for c in (c for c in state.containers if c.state != "created"):
+            if c.service not in released or c.image_content not in released[c.service]["images"].get("", ()):
+                hosts.setdefault(c.service, set()).add(host)
+    return hosts
+
+
+def _list_users(project: ProjectPlan, data: KeptData) -> set[str]:
+    """Return the services that mount some data, before the run or in its files. Readers count, too."""
+    former = {user.service for state in project.states.values() for user in state.get_data(data.key).users}
+    services = project.bundle.services.items()
+    return former | {
+        name for name, found in services if any(m.key == data.key for m in found.mounts.values())
     }
-    return Returns(upgraded, tied | staying)
 
 
 def _find_reason(project: ProjectPlan, states: States, comparisons: Comparisons, name: str) -> str:

@@ -21,7 +21,7 @@ from overweave.projects.steps.members import describe_members
 from overweave.projects.survey.facts import States, find_placement
 
 from .model import Change, Instructions, Kept, Networks
-from .returns import Comparisons, Returns, judge_returns, list_replaced
+from .returns import Comparisons, Returns, add_tied, judge_returns, list_replaced
 
 BROKEN = "is still broken"
 
@@ -70,9 +70,10 @@ def for_undo(
     # A move changes no version. If a service has written on its new host, the data's rules keep it there.
     is_move = failed.cause.kind in (DRAIN, UNDRAIN)
     returns = Returns() if is_move else judge_returns(project, states, comparisons, replaced)
-    staying = {} if is_move else {**refused, **returns.staying}
-    spared = _find_spared_members(project, states, staying, replaced_members)
-    staying |= {service: f"its cluster lacks {lacking}" for service, lacking in spared.items()}
+    staying = {} if is_move else add_tied({**refused, **returns.staying}, returns.ties)
+    while spared := _find_spared_members(project, states, staying, replaced_members):
+        staying |= {service: f"its cluster lacks {lacking}" for service, lacking in spared.items()}
+        staying = add_tied(staying, returns.ties)
     change = _make_change(failed, project, states, staying.keys())
     own = {service: why for service, why in sorted(staying.items()) if service in project.bundle.services}
     back = (replaced | _list_started(project, states)) - staying.keys() - {*project.outcomes.get("run", ())}

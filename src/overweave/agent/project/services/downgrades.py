@@ -6,6 +6,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.members import has_members
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject, run_program
 from overweave.agent.project.data.census import Census, compare_censuses, has_census, remove_censuses
@@ -75,7 +76,7 @@ class CensusTaker:
 def stop_unless_changed(project: HostProject, services: Iterable[str]) -> None:
     """Stop the containers of a failed release, and compare their files once more: a server such as Redis
     writes only when it stops. If one has changed, start them all again, and raise `Failure`."""
-    entries = {name: _list_unreleased(project, name) for name in services if has_census(project, name)}
+    entries = _list_compared(project, services)
     running = {
         name: [entry["Id"] for entry in own if entry["State"] in ("running", "restarting")]
         for name, own in entries.items()
@@ -94,9 +95,24 @@ def stop_unless_changed(project: HostProject, services: Iterable[str]) -> None:
         hide_containers(())
     for name, change in compare_censuses(project, entries).items():
         if change:
-            _restore_tag(project, entries[name])
+            _restore_tag(project, (entry for own in entries.values() for entry in own))
             run_program("the containers can't be started", "docker", "start", *ids)
             raise Failure(f"service {name} can't go back, because {change}")
+
+
+def _list_compared(project: HostProject, services: Iterable[str]) -> dict[str, list[Any]]:
+    """Return the unreleased containers of the services that have a census, and of those that write to the
+    same data. These go back later, and must not write once an old image has started on it."""
+    placement = project.record["placement"]
+    entries = {name: _list_unreleased(project, name) for name in services if has_census(project, name)}
+    returning = {name for name, own in entries.items() if own}
+    for place in placement["data"].values():
+        writers = {name for name, _ in place["mounts"]}
+        for name in writers - entries.keys() if writers & returning else ():
+            # A member stops only in its turn.
+            if has_census(project, name) and not has_members(placement, name):
+                entries[name] = _list_unreleased(project, name)
+    return entries
 
 
 def _restore_tag(project: HostProject, entries: Iterable[Any]) -> None:
