@@ -75,6 +75,7 @@ from overweave.agent.project.readiness.members import (
     await_members,
     describe_readiness,
     list_failing_containers,
+    survey_silence,
 )
 from overweave.agent.project.readiness.waiting import await_services
 from overweave.agent.project.readiness.watching import watch_services
@@ -113,6 +114,7 @@ READING: tuple[Any, ...] = (
     await_members,
     describe_readiness,
     list_failing_containers,
+    survey_silence,
     visit_sites,
     list_logging,
     survey_starts,

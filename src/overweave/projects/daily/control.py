@@ -196,7 +196,7 @@ def _plan_stages(
             chosen = [(service, host) for service in services for host in starts[service]]
             fellows = find_set(sets, name)
             found = examine_set(revise_health(session, project, states, [fellows] * restarts), fellows)
-            listening = survey_readiness(session, project, found.healthy).listening
+            listening = survey_readiness(session, project, found.healthy, found.silent).listening
             yield from planner.plan_set(chosen, found, listening)
 
 

@@ -68,7 +68,10 @@ def plan_recovery(session: Session, projects: Projects, host: str = "") -> Itera
             if found.healthy and host in states:
                 awaited += ((name, h) for name, h in found.members if h == host and states[h].runs(name))
         if awaited:
-            wait = make_wait(session, project, [*dict.fromkeys(awaited)], "they have to be back")
+            silent = [name for state in states.values() for name in state.silent]
+            wait = make_wait(
+                session, project, [*dict.fromkeys(awaited)], "they have to be back", silent=silent
+            )
             yield Stage("health", (wait,))
 
 

@@ -31,16 +31,18 @@ class AwaitRecovery(AwaitMembers):
 
 
 class SetHealth(NamedTuple):
-    """The ``members`` of a set. Those that are neither ``healthy`` nor ``starting`` are sick or away."""
+    """The ``members`` of a set. Those that are neither ``healthy`` nor ``starting`` are sick or away. The
+    ``silent`` services have a member that lacks its port."""
 
     members: Sequence[Member]
     healthy: Sequence[Member]
     starting: Sequence[Member]
+    silent: Sequence[str]
 
 
 class Readiness(NamedTuple):
     """How to tell that some services are back: the longest ``start_period`` of their health checks, and
-    those that are ``listening`` for connections now."""
+    those that must be ``listening`` for connections."""
 
     start_period: float
     listening: Sequence[str]
@@ -64,6 +66,7 @@ def examine_set(states: States, services: Iterable[str]) -> SetHealth:
         members,
         healthy=[(service, host) for service, host in present if is_healthy(states[host], service)],
         starting=[(service, host) for service, host in present if is_starting(states[host], service)],
+        silent=[service for service, host in present if service in states[host].silent],
     )
 
 
@@ -79,16 +82,19 @@ def examine_distributed_sets(states: States) -> Iterator[SetHealth]:
     return (found for found in examine_sets(states) if len({host for _, host in found.members}) > 1)
 
 
-def survey_readiness(session: Session, project: str, running: Collection[Member]) -> Readiness:
-    """Ask the hosts of some services how to wait for them. Do that before they stop."""
+def survey_readiness(
+    session: Session, project: str, running: Collection[Member], silent: Collection[str]
+) -> Readiness:
+    """Ask the hosts of some services how to wait for them. Do that before they stop. The ``silent`` ones
+    must listen, although they don't now."""
     services = group_by_key((host, service) for service, host in running)
     answers = session.each(
         services, lambda host: RemoteProject(project).call(session, host, describe_readiness, services[host])
     ).all()
-    silent = {name for host, found in answers.items() for name in {*services[host]} - {*found["listening"]}}
+    portless = {name for host, found in answers.items() for name in {*services[host]} - {*found["listening"]}}
     return Readiness(
         start_period=max((found["start_period"] for found in answers.values()), default=0),
-        listening=sorted({service for service, _ in running} - silent),
+        listening=sorted({service for service, _ in running} - portless | {*silent}),
     )
 
 
@@ -98,10 +104,11 @@ def make_wait(
     awaited: Sequence[Member],
     why: str,
     *,
+    silent: Collection[str],
     stopping: Sequence[Member] = (),
     away: Sequence[Member] = (),
 ) -> AwaitRecovery:
-    start_period, listening = survey_readiness(session, project, awaited)
+    start_period, listening = survey_readiness(session, project, awaited, silent)
     host, seconds = (stopping or awaited)[0][1], WAIT_SECONDS + start_period
     return AwaitRecovery(host, why, RemoteProject(project), awaited, seconds, listening, stopping, away)
 
@@ -115,4 +122,6 @@ def plan_stop_wait(
         fellows = [member for member in alive if member not in leaving]
         away = [member for member in found.members if member not in (*alive, *leaving)]
         why = "a set loses one member at a time"
-        yield make_wait(session, project, fellows or stopping, why, stopping=stopping, away=away)
+        yield make_wait(
+            session, project, fellows or stopping, why, silent=found.silent, stopping=stopping, away=away
+        )

@@ -115,7 +115,9 @@ class SetChange:
                 self.decided.bundle.remote,
                 awaited,
                 self.decided.intent.seconds,
-                listening=[n for n in self.services if any(n in s.listening for s in states.values())],
+                listening=[
+                    n for n in self.services if any(n in (*s.listening, *s.silent) for s in states.values())
+                ],
                 stopping=losing,
                 away=away if losing else (),
             )
@@ -130,7 +132,10 @@ class SetChange:
                 for name, host in (stops if self.is_serving and stops[1:] else ())
                 if name in services
                 and not services[name].update.has_health_check
-                and not any("health" in c.status for c in states[host].list_containers(name))
+                and (
+                    name in states[host].silent
+                    or not any("health" in c.status for c in states[host].list_containers(name))
+                )
             }
         )
 

@@ -90,6 +90,7 @@ class HostState:
     - ``damage``: why the host's record can't be read. ``record`` is then empty.
     - ``has_addresses``: it may still have translations or holders here.
     - ``health``: that of all projects on the host, if the survey has asked for it.
+    - ``silent``: the members without a health check that should listen and don't, after `revise_health`.
     - ``drain``: the host's mark, if it is drained.
     - ``images``: by name, and those of the containers also by ID.
     - ``inputs``: each service's present `Started.inputs`.
@@ -111,6 +112,7 @@ class HostState:
     damage: str = ""
     has_addresses: bool = False
     health: HostHealth = field(default_factory=HostHealth, repr=False)
+    silent: Sequence[str] = ()
     drain: Drain | None = None
     images: Mapping[str, HostImage] = field(default_factory=dict)
     inputs: Mapping[str, str] = field(default_factory=dict)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, TypedDict
 from overweave.agent.model.needs import MEMBER
 from overweave.agent.project.base.frames import BUSY, Failure, send_frame
 from overweave.agent.project.base.host_project import HostProject
-from overweave.agent.project.base.state import get_label
-from overweave.agent.project.containers.ports import is_listening
+from overweave.agent.project.base.state import get_label, parse_time
+from overweave.agent.project.containers.ports import is_listening, list_served_ports
 
 from .crash_loops import is_any_in_long_start
 from .health_checks import HealthCheck
@@ -53,6 +53,16 @@ def list_failing_containers(project: HostProject, ids: Collection[str]) -> list[
             time.sleep(RETRY_SECONDS)
             failing += [] if _passes(check) else [container["Id"]]
     return failing
+
+
+def survey_silence(project: HostProject, ids: Collection[str]) -> dict[str, float]:
+    """Return those of some containers that listen on no port, each with the seconds since its start."""
+    containers = filter(None, (project.engine.get(f"/containers/{key}/json") for key in ids))
+    return {
+        container["Id"]: time.time() - parse_time(container["State"]["StartedAt"])
+        for container in containers
+        if not list_served_ports(container)
+    }
 
 
 def _passes(check: HealthCheck) -> bool:
