@@ -33,6 +33,19 @@ services:
     volumes: ["data:/data"]
 volumes: {data: }
 """
+# With a cluster store, each member needs a service of its own.
+NAMED_MEMBERS = """\
+x-db: &db
+  image: IMAGE
+  stop_signal: KILL
+  command: sh -c 'echo up > /data/index.html; httpd -h /data; sleep 1d'
+  healthcheck: {test: wget -qO- 127.0.0.1}
+services:
+  db1: {<<: *db, volumes: ["db1:/data"]}
+  db2: {<<: *db, volumes: ["db2:/data"]}
+  db3: {<<: *db, volumes: ["db3:/data"]}
+volumes: {db1: , db2: , db3: }
+"""
 UNRELATED = (
     SERVER
     + """\
@@ -135,8 +148,8 @@ def test_deployment_restarts_the_engines_of_a_cluster_in_turns_and_none_beside_a
             bed.do(host.name, f"mkdir -p {Path(PLUGIN).parent}")
             shutil.copy(compose, f"/proc/{host.pid}/root{PLUGIN}")
         cluster = Project(bed, "quorum")
-        cluster.write({"compose.yaml": CLUSTER, ".env": "V=1\n"})
-        cluster.up("--backend=etcd", "--members=db", *cluster.place(db=123)).ok()
+        cluster.write({"compose.yaml": NAMED_MEMBERS})
+        cluster.up("--backend=etcd", *cluster.place(db1=1, db2=2, db3=3)).ok()
 
         def deploy_after_edits(numbers, *options):
             for number in numbers:
@@ -144,14 +157,14 @@ def test_deployment_restarts_the_engines_of_a_cluster_in_turns_and_none_beside_a
             return bed.run("deploy-overlay", *cluster.hosts, "--yes", *options, seconds=600)
 
         deploy_after_edits((1, 2, 3)).ok()
-        times = "docker inspect -f '{{.State.FinishedAt}} {{.State.StartedAt}}' quorum-db-1"
-        outages = sorted(cluster.on(number, times).split() for number in (1, 2, 3))
+        times = "docker inspect -f '{{.State.FinishedAt}} {{.State.StartedAt}}'"
+        outages = sorted(cluster.on(n, f"{times} quorum-db{n}-1").split() for n in (1, 2, 3))
         moments = [moment for outage in outages for moment in outage]
         assert (moments, moments[0] > "2") == (sorted(moments), True)
 
-        cluster.on(3, "docker exec quorum-db-1 killall httpd")
+        cluster.on(3, "docker exec quorum-db3-1 killall httpd")
         with cluster.expect_restarts():
             refused = deploy_after_edits([2])
             assert (refused.status, "`--risk-quorum`" in refused.said) == (4, True), refused
-        with cluster.expect_restarts("db@2"):
+        with cluster.expect_restarts("db2@2"):
             deploy_after_edits([], "--risk-quorum").ok()
