@@ -80,6 +80,7 @@ nav:
       - reference/releases.md
       - reference/data.md
       - reference/hosts.md
+      - reference/redundant-shop.md
       - reference/addresses.md
       - reference/health.md
       - reference/checks.md

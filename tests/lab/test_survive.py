@@ -33,9 +33,12 @@ from overweave.lab.waiting import wait_for
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
 FLOATING_ADDRESS = f"{LAN}.100"
-PAGE = (CHECKOUT / "docs/survive.md").read_text().replace("192.0.2.100", FLOATING_ADDRESS)
+PAGE, FILES_PAGE = (
+    (CHECKOUT / "docs" / name).read_text().replace("192.0.2.100", FLOATING_ADDRESS)
+    for name in ("survive.md", "reference/redundant-shop.md")
+)
 SECTIONS = {text.partition("\n")[0]: text for text in re.split(r"(?m)^##+ ", PAGE)}
-FILES = {path: text for text, path in re.findall(r"(?ms)^```\w+\n(# (\S+)\n.*?)^```$", PAGE)}
+FILES = {path: text for text, path in re.findall(r"(?ms)^```\w+\n(# (\S+)\n.*?)^```$", FILES_PAGE)}
 FILE_SERVER = yaml.safe_load(SECTIONS["Uploads and sessions"].split("```")[1].removeprefix("yaml"))
 IMAGES = {"keepalived": KEEPALIVED, "nginx": NGINX, "etcd": replace(ETCD, suite="trixie"), "patroni": PATRONI}
 INSTALLATION = re.compile(r"FROM debian:13-slim AS (\w+)\nRUN apt-get update && apt-get install -y \S+ (.*)")
