@@ -100,6 +100,7 @@ def test_containers_in_one_multicast_group_get_no_overlay(tmp_path, groups, over
     ("reader", "web", "stays", "is_refused"),
     [
         ("image: nginxproxy/nginx-proxy:1.6", "environment: [VIRTUAL_HOST=shop.test]", True, True),
+        ("image: nginxproxy/nginx-proxy:1.6", "env_file: web.env", True, True),
         ("image: mcuadros/ofelia", "labels: {ofelia.job-exec.a.command: b}", True, True),
         ("image: traefik", "labels: {traefik.enable: 'true'}", True, True),
         ("image: traefik", "labels: {traefik.enable: 'false'}", False, False),
@@ -110,7 +111,8 @@ def test_containers_in_one_multicast_group_get_no_overlay(tmp_path, groups, over
     ],
 )
 def test_service_stays_with_its_reader_of_the_socket(tmp_path, reader, web, stays, is_refused):
-    bundle = read_shop(tmp_path, tool=f"{reader}, {READER}", web=f"image: x, {web}")
+    files = {"web.env": "VIRTUAL_HOST=shop.test\n"}
+    bundle = read_shop(tmp_path, files, tool=f"{reader}, {READER}", web=f"image: x, {web}")
     states = {"a": make_host("tool", "web", folder=FOLDER), "b": make_host(folder=FOLDER)}
     assert plan_for_states(bundle, states, spreads=True).hosts["web"] == ("a" if stays else "b",)
     refusals = list_reader_refusals([(bundle, states, apart := {"tool": ["a"], "web": ["b"]})])
