@@ -22,6 +22,7 @@ from overweave.network.planning.abandoned import RemoveOldCopy
 from overweave.projects.change.data_questions import read_new_volumes
 from overweave.projects.change.failure import DescribeStranded, undo_failure
 from overweave.projects.change.held_files import check_held_files
+from overweave.projects.change.held_releases import await_held_services, limit_holds
 from overweave.projects.change.model import Change, Checkout, Kept, Networks
 from overweave.projects.change.network_stops import add_network_stops
 from overweave.projects.change.plan import ChangePlan, Order, list_away, plan_change, read_orders
@@ -41,6 +42,7 @@ from overweave.projects.planning.monitors import add_optional_monitor
 from overweave.projects.planning.outcomes import Outcomes
 from overweave.projects.planning.releases import plan_first_release
 from overweave.projects.releases.history import Target, find_history
+from overweave.projects.steps.services import choose_wait
 from overweave.projects.survey.facts import survey_project
 from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.apply.fleet_context import Done
@@ -245,12 +247,20 @@ class _Rounds:
             plan = add_release_visits(self.session, self.visits, plan, planned.projects)
         if plan:
             apply_plan(self.session, plan, done)
+            names = (project.name for project in planned.projects)
+            await_held_services(self.session, names, choose_wait(self.visits.timeout))
 
-    def _undo_failure(self, planned: ChangePlan) -> contextlib.AbstractContextManager[Done]:
-        undo = partial(_run_way_back, self.session)
-        return undo_failure(
-            self.session, planned, undo, self.describe_stranded, is_trusted=self.networks.is_trusted
-        )
+    @contextlib.contextmanager
+    def _undo_failure(self, planned: ChangePlan) -> Iterator[Done]:
+        """Yield the record of a block's steps, and undo them if it fails. Callers wait for that, too."""
+        session, undo = self.session, partial(_run_way_back, self.session)
+        with (
+            limit_holds(session, [project.name for project in planned.projects]),
+            undo_failure(
+                session, planned, undo, self.describe_stranded, is_trusted=self.networks.is_trusted
+            ) as done,
+        ):
+            yield done
 
 
 def _run_way_back(session: Session, change: Change) -> None:

@@ -10,6 +10,7 @@ from functools import partial
 from overweave.checks.gather import gather_facts
 from overweave.core.frozen import frozen
 from overweave.fleet.session import Session
+from overweave.projects.change.held_releases import limit_holds
 from overweave.projects.daily.control import StartContainers, plan_start, plan_stop
 from overweave.projects.hosts.held import hide_held_containers
 from overweave.projects.steps.services import choose_wait
@@ -29,7 +30,9 @@ class ProjectsPlan(OnePlan[Details]):
         if proposal.plan:
             # Only the steps need the fleet's facts, so a dry run does not wait for them.
             session.read_only(partial(gather_facts, session))
-        return super().apply(session, proposal, confirm)
+        names = {step.project.name for step in proposal.plan.steps if isinstance(step, StartContainers)}
+        with limit_holds(session, names):
+            return super().apply(session, proposal, confirm)
 
 
 @frozen

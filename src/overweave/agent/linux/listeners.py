@@ -63,10 +63,11 @@ def parse_listener(message: bytes) -> tuple[str, int] | None:
 
 
 def dump_sockets(
-    sock: socket.socket, family: int, protocol: int, states: Iterable[int], port: int = 0
+    sock: socket.socket, family: int, protocol: int, states: Iterable[int], port: int = 0, extension: int = 0
 ) -> Iterator[bytes]:
-    """Yield the inet_diag_msg of each socket, or of those with a local ``port``. Raises `OSError`."""
-    request = struct.pack("=BB2xI", family, protocol, sum(1 << state for state in states))
+    """Yield the inet_diag_msg of each socket, or of those with a local ``port``. ``extension`` is a further
+    attribute that it is to have. Raises `OSError`."""
+    request = struct.pack("=BBBxI", family, protocol, 1 << extension >> 1, sum(1 << s for s in states))
     request += struct.pack("!H46x", port)
     # A kernel may lack IPv6, or the module for the protocol.
     with contextlib.suppress(FileNotFoundError):

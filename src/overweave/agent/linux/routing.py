@@ -1,16 +1,28 @@
-"""Asks the kernel how this network namespace sends to an address."""
+"""Asks the kernel which addresses this network namespace has, and how it sends to one."""
 
 from __future__ import annotations
 
 import socket
 import struct
 
-from .netlink import pack_attribute, send_netlink_request
+from .netlink import DUMP, open_netlink_socket, pack_attribute, parse_attributes, send_netlink_request
 from .sockets import get_address_family
 
 IP_MTU, IPV6_MTU = 14, 24
-RTM_GETROUTE = 26
+RTM_GETADDR, RTM_GETROUTE = 22, 26
+IFA_ADDRESS, IFA_LOCAL = 1, 2
 RTA_DST, RTA_IP_PROTO, RTA_DPORT = 1, 27, 29
+
+
+def list_local_addresses() -> list[str]:
+    """Return the addresses of all interfaces. Raises `OSError`."""
+    with open_netlink_socket(socket.NETLINK_ROUTE) as sock:
+        messages = send_netlink_request(sock, RTM_GETADDR, bytes(8), DUMP)
+        found = [
+            (m[0], parse_attributes(m[8:])) for m in messages if m[0] in (socket.AF_INET, socket.AF_INET6)
+        ]
+    # On a link between two peers, IFA_ADDRESS is that of the other.
+    return [socket.inet_ntop(family, own.get(IFA_LOCAL) or own[IFA_ADDRESS]) for family, own in found]
 
 
 def find_source_and_mtu(address: str) -> tuple[str, int]:

@@ -14,7 +14,7 @@ from .labels import ROUTED_LABEL
 from .placement import STATE_FOLDER
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from .placement import ProjectRecord
 
@@ -150,6 +150,7 @@ class AddressSurvey(TypedDict):
     - ``tables``: by client, project and address.
     - ``detours``: by client and address, where the monitor has lately sent its calls instead.
     - ``unprotected``: by client, why it can't translate addresses.
+    - ``holds``: by client and project, the fields of each `HeldPort`. The client "" is the host itself.
     """
 
     networks: dict[str, HostNetwork]
@@ -158,6 +159,7 @@ class AddressSurvey(TypedDict):
     tables: dict[str, dict[str, dict[str, Target]]]
     detours: dict[str, dict[str, str]]
     unprotected: dict[str, str]
+    holds: dict[str, Mapping[str, Sequence[Sequence[Any]]]]
 
 
 class Claim(TypedDict):
@@ -186,7 +188,7 @@ Grants = Dict[str, Dict[str, Pin]]
 
 
 def make_empty_survey() -> AddressSurvey:
-    return AddressSurvey(networks={}, books={}, records={}, tables={}, detours={}, unprotected={})
+    return AddressSurvey(networks={}, books={}, records={}, tables={}, detours={}, unprotected={}, holds={})
 
 
 def can_pin(network: Any) -> bool:

@@ -15,6 +15,8 @@ YOUNG_SECONDS = 30.0
 HUNG_UP, TLS_FAILURE = "closes the connection without an answer", "fails in TLS"
 REFUSED, UNREACHABLE = "refuses the connection", "can't be reached"
 BEFORE_SWITCH, AFTER_SWITCH = "before the switch", "after the switch"
+STEADY_STATUS = 500
+"""Only an application that has started gives this answer. Any other failure may be that of a slow start."""
 WRONG_NAME_STATUSES = (400, 421)
 LIMIT_STATUSES = (429, 503)
 """Those of a limit on the rate of requests. 503 is nginx's."""

@@ -12,8 +12,13 @@ import select
 import threading
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.project.addresses.holders import hold_addresses, remove_holders
-from overweave.agent.project.addresses.requests import forget_addresses, survey_addresses, write_addresses
+from overweave.agent.project.addresses.holders import hold_addresses, keep_names, remove_holders
+from overweave.agent.project.addresses.requests import (
+    forget_addresses,
+    lift_holds,
+    survey_addresses,
+    write_addresses,
+)
 from overweave.agent.project.adoption.requests import (
     foresee_recreations,
     inspect_containers,
@@ -57,6 +62,8 @@ from overweave.agent.project.data.verification import (
 from overweave.agent.project.files.saved_contents import replace_links
 from overweave.agent.project.files.scratch import resolve_files, verify_files
 from overweave.agent.project.files.shipping import compare_files, copy_files, delete_unused_files
+from overweave.agent.project.holds.quiet import await_quiet
+from overweave.agent.project.holds.servers import describe_servers, examine_servers
 from overweave.agent.project.images.archives import send_image
 from overweave.agent.project.images.copies import describe_image, find_image, receive_image
 from overweave.agent.project.images.making import build_images, list_image_volumes, pull_by_digest, pull_image
@@ -146,6 +153,11 @@ READING: tuple[Any, ...] = (
 )
 UNLOCKED: tuple[Any, ...] = (
     *READING,
+    describe_servers,
+    examine_servers,
+    await_quiet,
+    keep_names,
+    lift_holds,
     hold_addresses,
     remove_holders,
     write_addresses,

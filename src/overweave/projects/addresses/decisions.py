@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field
+from itertools import product
+from typing import Any
 
 from overweave.agent.model.addresses import Book, Grants, Pin, Question, Target, compose_tables
 from overweave.agent.model.placement import Placement
 from overweave.core.frozen import frozen
 
 from .fleet import FleetAddresses
+from .holds import Hold, choose_keeper_address, compose_holds
 from .leases import Leases
 from .mistranslations import Mistranslation, TableJudge
 from .translations import choose_holders, translate_addresses
@@ -40,7 +43,7 @@ class AddressDecisions:
 
     The hosts ask ``questions`` in the middle of their steps. Without any, nothing is under way: no container
     is hidden for not being ready, and forgotten addresses go back to the pool. A plan gives the
-    ``placement`` that the hosts are yet to record.
+    ``placement`` that the hosts are yet to record. Only the run that has them knows the standing ``holds``.
     """
 
     def __init__(
@@ -50,6 +53,7 @@ class AddressDecisions:
         scope: AddressScope,
         questions: Sequence[Question] = (),
         placement: Placement | None = None,
+        holds: Sequence[Hold] = (),
     ) -> None:
         self.fleet, self.project = fleet, project
         placement = placement or fleet.find_placement(project)
@@ -71,6 +75,12 @@ class AddressDecisions:
             for name in fleet.networks
         }
         self.grants: Grants = {}
+        self.kept: dict[str, dict[str, list[Pin]]] = {host: {} for host in fleet.surveys}
+        """The addresses of the keepers of names, by host and network."""
+        for hold, (name, own) in product(holds, self.leases.items()):
+            if pin := choose_keeper_address(own, hold):
+                self.grants.setdefault(hold.keeper, {})[name] = pin
+                self.kept[hold.host].setdefault(name, []).append(pin)
         claims = [claim for question in questions for claim in question["claims"]]
         for claim in sorted(claims, key=lambda claim: not claim["inherited"]):
             leases = self.leases.get(claim["network"])
@@ -88,20 +98,25 @@ class AddressDecisions:
         for name, leases in self.leases.items():
             for host, pin in choose_holders(leases):
                 self.held[host].setdefault(name, []).append(pin)
+        self.holds = compose_holds(fleet, self.leases, holds)
 
     def list_outdated_hosts(self) -> list[str]:
-        """Return the hosts whose book or translations differ from the decisions."""
+        """Return the hosts whose book, translations or holds differ from the decisions."""
         return [
             host
             for host in self.fleet.surveys
             if self._lacks_book(host)
+            or self._has_other_holds(host)
             or any(present != wanted for _, present, wanted in self._iter_tables(host))
         ]
 
     def needs_writing(self) -> bool:
         """Return whether anything differs that matters. A client that has started lately needs no table."""
         has_other_files = any(
-            self._lacks_book(h) or self.lacks_holders(h) or self.has_surplus_holders(h)
+            self._lacks_book(h)
+            or self.lacks_holders(h)
+            or self.has_surplus_holders(h)
+            or self._has_other_holds(h)
             for h in self.fleet.surveys
         )
         return has_other_files or any(self.iter_mistranslations(judges_expiry=True))
@@ -111,13 +126,32 @@ class AddressDecisions:
         has_record = self.project in survey["records"] and survey["records"][self.project]["host"]
         return bool(has_record) and survey["books"].get(self.project, {}) != self.book
 
+    def _has_other_holds(self, host: str) -> bool:
+        """Return whether a host holds other ports than it should, or has the table of an expired hold."""
+        present = {key: own.get(self.project) for key, own in self.fleet.surveys[host]["holds"].items()}
+        wanted = {**self.holds[host]["clients"], "": self.holds[host]["published"] or None}
+
+        def digest(key: str, rows: Sequence[Sequence[Any]] | None) -> object:
+            # Only the host knows its own addresses.
+            return rows and {(key and address, port) for address, port, _ in rows}
+
+        return any(digest(key, rows) != digest(key, wanted.get(key)) for key, rows in present.items())
+
     def lacks_holders(self, host: str, *, retries: bool = True) -> bool:
         """Return whether a host is to get a holder. With ``retries``, a stopped one counts as none."""
         present = {key for key, state in self._map_holders(host).items() if state == "running" or not retries}
         return not self._list_held(host) <= present
 
     def has_surplus_holders(self, host: str) -> bool:
-        return not self._map_holders(host).keys() <= self._list_held(host)
+        staying = self.list_staying_holders(host)
+        return not self._map_holders(host).keys() <= {
+            (n, pin["address"]) for n in staying for pin in staying[n]
+        }
+
+    def list_staying_holders(self, host: str) -> dict[str, list[Pin]]:
+        """Return the addresses of a host's holders and keepers, by network."""
+        held, kept = self.held[host], self.kept[host]
+        return {name: [*held.get(name, ()), *kept.get(name, ())] for name in {*held, *kept}}
 
     def _list_held(self, host: str) -> set[tuple[str, str]]:
         return {(name, pin["address"]) for name, pins in self.held[host].items() for pin in pins}

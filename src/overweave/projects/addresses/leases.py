@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from ipaddress import IPv4Address, IPv4Network
+from itertools import islice
 
 from overweave.agent.model.addresses import Claim, Lease, Pin, get_home
 from overweave.agent.model.members import find_member_number
@@ -15,6 +16,8 @@ from .fleet import Attached, FleetAddresses
 
 CLOCK_MARGIN_SECONDS = 60
 """By so much the clocks of two users' machines may differ."""
+SPARE_ADDRESSES = 8
+"""So many of a host's pins are never lent."""
 
 
 class Leases:
@@ -54,6 +57,7 @@ class Leases:
         ]
         """The containers whose addresses count as those of their services."""
         self.leases = dict(self._follow_containers())
+        self._lent: set[str] = set()
 
     def _is_member(self, found: Attached) -> bool:
         placement, service = self.placement, found.endpoint["service"]
@@ -196,7 +200,7 @@ class Leases:
             for host, endpoint in sharers
         ):
             yield claim["inherited"]
-        in_use = {*self.occupants, *(member.endpoint["address"] for member in self.members)}
+        in_use = {*self.occupants, *self._lent, *(member.endpoint["address"] for member in self.members)}
         member = self.find_member(claimant)
         free = {a: lease for a, lease in own.items() if a not in in_use and lease.get("member") == member}
         yield from (a for a, lease in free.items() if not lease["is_idle"] and lease["host"] == claimant.host)
@@ -214,6 +218,43 @@ class Leases:
         is_released = lease["is_idle"] and lease["host"] in self.fleet.surveys
         return is_released and (lease["changed"] >= began or not self.skips_hosts)
 
+    def lend_address(self, service: str, host: str, keeper: str) -> Pin | None:
+        """Return an idle address of a service, at which a keeper may run on a host. Clients translate it like
+        any other. Containers need addresses more, so a new one is leased only from a pool with room."""
+        network = self.fleet.networks[self.network].get(host)
+        if not network:
+            return None
+        idle = (
+            address
+            for address, lease in sorted(self.leases.items(), key=lambda pair: pair[1]["container"] != keeper)
+            if lease["is_idle"] and lease["is_pin"] and address not in (*self.occupants, *self._lent)
+            if (lease["service"], get_home(lease)) == (service, host) and is_in_pool(network, address)
+        )
+        if not (address := next(idle, "")):
+            free = [*islice(iter_free_addresses(network, self.list_taken()), SPARE_ADDRESSES + 1)]
+            if len(free) <= SPARE_ADDRESSES:
+                return None
+            address = free[0]
+        lease = Lease(
+            service=service,
+            host=host,
+            container=keeper,
+            address6=derive_address6(network, address),
+            is_pin=True,
+            is_idle=True,
+            changed=self.leases[address]["changed"] if address in self.leases else 0,
+        )
+        self.leases[address] = self._note_replica(self._stamp(lease))
+        return self.find_loan(keeper)
+
+    def find_loan(self, keeper: str) -> Pin | None:
+        """Return the address that a keeper was last lent, and keep it from all containers."""
+        lent = [address for address, lease in self.leases.items() if lease["container"] == keeper]
+        if not (address := max(lent, key=lambda address: self.leases[address]["changed"], default="")):
+            return None
+        self._lent.add(address)
+        return Pin(address=address, address6=self.leases[address]["address6"])
+
     def list_taken(self) -> set[str]:
         """Return the addresses that no further service may get."""
         others = (
@@ -229,6 +270,7 @@ class Leases:
             for address, lease in self.leases.items()
             if not lease["is_idle"]
             or address in self.occupants
+            or address in self._lent
             or any(self.fleet.iter_clients(self.network, lease["changed"] + CLOCK_MARGIN_SECONDS))
         }
 

@@ -16,6 +16,7 @@ from overweave.remote.steps.context import StepContext
 
 from .decisions import AddressDecisions, AddressScope
 from .fleet import FleetAddresses
+from .holds import get_ledger, hide_held
 
 
 @dataclass(eq=False)
@@ -33,8 +34,8 @@ _PUBLISHING = threading.Lock()
 def publish_addresses(
     context: StepContext, project: RemoteProject, scope: AddressScope, question: Question | None = None
 ) -> Grants:
-    """Bring all hosts' books, translations and holders in line with the containers that exist now. Return the
-    addresses for the claims of a host's ``question``.
+    """Bring all hosts' books, translations, holds and holders in line with the containers that exist now.
+    Return the addresses for the claims of a host's ``question``, and those for the keepers of names.
 
     Hosts work in parallel, and one publication serves all that are waiting.
     """
@@ -60,7 +61,9 @@ def _publish(
     if not fleet.networks.keys() <= {*scope.fixed, *fleet.books.get(project.name, {})}:
         # A host that has only clients learns of a network from the book.
         fleet = _survey_hosts(context, project, fleet.networks.keys())
-    decided = AddressDecisions(fleet, project.name, scope, questions)
+    holds = get_ledger(context.cancel, project.name).standing[:]
+    hide_held(fleet, project.name, holds)
+    decided = AddressDecisions(fleet, project.name, scope, questions, holds=holds)
 
     def write_to_host(host: str) -> None:
         project.call(
@@ -71,6 +74,7 @@ def _publish(
             networks=[*fleet.networks],
             translations=decided.translations,
             seconds=scope.seconds + SPARE_SECONDS,
+            holds=decided.holds[host],
         )
 
     # A translation would cut off the container that gets an unheld address, so holders come first, and go
@@ -79,7 +83,7 @@ def _publish(
     context.each(lacking, lambda host: project.call(context, host, hold_addresses, decided.held[host]))
     context.each(decided.list_outdated_hosts(), write_to_host)
     surplus = filter(decided.has_surplus_holders, fleet.surveys)
-    context.each(surplus, lambda host: project.call(context, host, remove_holders, decided.held[host]))
+    context.each(surplus, lambda h: project.call(context, h, remove_holders, decided.list_staying_holders(h)))
     return decided.grants
 
 

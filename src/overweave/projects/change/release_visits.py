@@ -21,6 +21,7 @@ from overweave.projects.visits.breakage import ReleaseVisits, Servers, StandbyJu
 from overweave.remote.steps import Plan, Stage, Step
 from overweave.remote.steps.context import StepContext
 
+from .held_releases import require_held_services
 from .visits import count_replicas, list_neighbours, list_servers, prepare_site_check
 
 
@@ -39,6 +40,7 @@ class RequireSites(ProjectStep):
             for step in self.watches:
                 step.run(context)
 
+        require_held_services(self.visits, watch_containers)
         if not (found := self.visits.find_breakage(watch_containers)):
             return
         check = self.visits.check

@@ -14,12 +14,15 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.fleet.session import Session
 from overweave.projects.addresses.decisions import AddressScope
+from overweave.projects.addresses.holding import COMING, Holding, HoldOrder
 from overweave.projects.addresses.publish import publish_addresses
+from overweave.projects.planning.holds import choose_hold
+from overweave.projects.planning.intent import DRAIN_SECONDS
 from overweave.projects.releases.history import find_history
 from overweave.projects.releases.moves import list_present_hosts
 from overweave.projects.releases.running import describe_mismatch, is_job
 from overweave.projects.steps.members import AwaitMembers, Member
-from overweave.projects.steps.services import ServiceStep, StopServices
+from overweave.projects.steps.services import ServiceStep, StopServices, choose_wait
 from overweave.projects.survey.facts import HostState, States, find_placement
 from overweave.projects.survey.member_health import revise_health
 from overweave.projects.survey.remote import RemoteProject
@@ -48,7 +51,13 @@ class StartContainers(ServiceStep):
         (service,) = self.services
         # Docker gives another address to a container that is not pinned.
         publish_addresses(context, self.project, AddressScope())
-        self._call(context, start_containers, service, restarts=self.is_restart, seconds=self.seconds)
+        with self._hold_callers(context) as begin_holds:
+            begin_holds(self.services)
+            self._call(context, start_containers, service, restarts=self.is_restart, seconds=self.seconds)
+        if self.holds.services:
+            holding = Holding(context, self.project)
+            holding.await_holds(COMING, choose_wait(self.seconds))
+            holding.end_all()
         publish_addresses(context, self.project, AddressScope())
 
 
@@ -249,8 +258,9 @@ class _StartPlanner:
 
     def _make_start(self, name: str, host: str, seconds: float | None) -> StartContainers:
         interrupted = self.states[host].list_running([name]) if self.restarts else ()
-        remote = RemoteProject(self.project)
-        return StartContainers(host, WHY, remote, [name], interrupted, self.restarts, seconds)
+        held = interrupted and choose_hold(find_placement(self.states), name, host, [host])
+        remote, holds = RemoteProject(self.project), HoldOrder([held] if held else (), DRAIN_SECONDS)
+        return StartContainers(host, WHY, remote, [name], interrupted, self.restarts, seconds, holds=holds)
 
 
 def list_followers(states: States, named: Collection[str]) -> set[str]:

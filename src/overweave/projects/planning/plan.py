@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING
 from overweave.agent.model.placement import Deployment, Placement
 from overweave.core.errors import Refused, collect_refusals, raise_refusals
 from overweave.core.grouping import group_by_key
+from overweave.projects.addresses.holding import HoldOrder
 from overweave.projects.data.plan import Move
 from overweave.projects.data.room import Landing
-from overweave.projects.data.stages import MovePlanner
+from overweave.projects.data.stages import DataStages, MovePlanner
 from overweave.projects.data.steps import RestoreBackup
 from overweave.projects.data.transfers import Convoy
 from overweave.projects.hosts.skipping import describe_abandonment, list_lost_hosts
@@ -28,6 +29,7 @@ from .decisions import Decisions
 from .detours import foresee_detours
 from .differences import describe_differences, find_broken_expectations
 from .files import FileChanges, FilePlanner
+from .holds import HoldPlanner
 from .http_proxies import find_proxied_calls
 from .members import SetChange, describe_risks, list_set_changes
 from .mending import UNCONFIRMED, describe_containers
@@ -104,7 +106,10 @@ class _ProjectPlanner:
         doubted = {doubt.network for doubt in doubts}
         checks = Stage("checks", (*self._files.plan_checks(), *self._moves.plan_room_checks()))
         records = make_plan(*self._plan_records(placement), self._plan_first_waits())
-        rollout = make_plan(*self._plan_rollout(placement), end)
+        order = HoldOrder((), decided.intent.drain, self._addresses.scope)
+        holds = HoldPlanner(states, placement, starts, self._spared, order)
+        moves = self._moves.plan_stages(decided.stopping, self._files.exclude_services)
+        rollout = make_plan(*holds.add_holds(self._plan_rollout(placement)), end)
         waits = [step for step in (*records.steps, *rollout.steps) if isinstance(step, AwaitMembers)]
         return ProjectPlan(
             bundle=bundle,
@@ -114,7 +119,7 @@ class _ProjectPlanner:
             # The long copy precedes all records, so that its interruption leaves nothing half done.
             preparation=make_plan(checks, *self._moves.plan_first_copies(), begin, *decided.images.stages),
             records=records,
-            data_stages=self._moves.plan_stages(decided.stopping, self._files.exclude_services),
+            data_stages=DataStages(*holds.add_holds(moves)),
             rollout=rollout,
             is_joint=self.convoy.is_joint,
             adoption=self.adoption,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -29,6 +29,7 @@ from overweave.agent.project.services.requests import (
 from overweave.core.frozen import frozen
 from overweave.core.parallel import run_parallel
 from overweave.projects.addresses.decisions import AddressScope
+from overweave.projects.addresses.holding import BOOTING, Holding, HoldOrder
 from overweave.projects.addresses.publish import publish_addresses
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.facts import HostState, survey_host
@@ -61,15 +62,26 @@ def list_copied(bundle: Bundle) -> Copied:
 
 @frozen
 class ServiceStep(ProjectStep):
-    """A step on services, which interrupts the ``running`` containers."""
+    """A step on services, which interrupts the ``running`` containers. It ``holds`` the callers of those that
+    are to start again."""
 
     services: Sequence[str]
     running: tuple[str, ...]
+    holds: HoldOrder = field(default=HoldOrder(), repr=False, kw_only=True)
     stops_user_containers = True
 
     @property
     def restarts(self) -> tuple[str, ...]:
         return self.running
+
+    @contextlib.contextmanager
+    def _hold_callers(self, context: StepContext) -> Iterator[Callable[[Collection[str]], None]]:
+        """Yield the function that holds the callers of some services, for a block that stops them. Those that
+        earlier steps have started may be needed for their open requests, and get their time first."""
+        holding = Holding(context, self.project)
+        holding.await_holds(BOOTING)
+        with holding.hold_during(self.host, self.holds) as begin_holds:
+            yield begin_holds
 
 
 @frozen
@@ -127,7 +139,9 @@ class StartServices(ServiceStep):
             for name, (settings, content, variables) in self.digests.items()
         }
 
-        def answer(question: Question | str) -> object:
+        def answer(question: Question | list[str] | str) -> object:
+            if isinstance(question, list):
+                return begin_holds(question)
             if question == IS_ANY_STARTING:
                 return self.lookout.is_starting_elsewhere(context, self.host)
             if isinstance(question, str):
@@ -136,6 +150,7 @@ class StartServices(ServiceStep):
 
         with (
             explain_failure(RETRY_HINT),
+            self._hold_callers(context) as begin_holds,
             self.standby or contextlib.nullcontext(),
             self.project.open(
                 context,
@@ -151,6 +166,7 @@ class StartServices(ServiceStep):
                 deployed=self.deployed,
                 no_deps=self.no_deps,
                 seconds=self.seconds,
+                held=[held.name for held in self.holds.services],
             ) as request,
         ):
             request.await_answer(answer)
@@ -311,7 +327,9 @@ class StopServices(ServiceStep):
         return f"stop {', '.join(self.services)}"
 
     def run(self, context: StepContext) -> None:
-        self._call(context, stop_services, services=self.services)
+        with self._hold_callers(context) as begin_holds:
+            begin_holds(self.services)
+            self._call(context, stop_services, services=self.services)
 
 
 @frozen
@@ -355,18 +373,20 @@ class RemoveServices(ServiceStep):
         return f"remove {', '.join(self.services)}{kept}"
 
     def run(self, context: StepContext) -> None:
-        call_with_addresses(
-            self,
-            context,
-            AddressScope(seconds=self.drain),
-            remove_services,
-            services=self.services,
-            stop=self.stop,
-            volumes=self.volumes,
-            drain=self.drain,
-            hooks=self.hooks,
-            copied=self.copied,
-        )
+        with self._hold_callers(context) as begin_holds:
+            begin_holds(self.services)
+            call_with_addresses(
+                self,
+                context,
+                AddressScope(seconds=self.drain),
+                remove_services,
+                services=self.services,
+                stop=self.stop,
+                volumes=self.volumes,
+                drain=self.drain,
+                hooks=self.hooks,
+                copied=self.copied,
+            )
 
 
 @frozen

@@ -98,10 +98,10 @@ def explain_trouble(
         fix=to_safe_line("; ".join(_iter_next_steps(trouble, projects)), 1000),
         host=trouble.host,
     )
-    return replace(finding, containers=(ailment.alias, ailment.container), log=_format_logs(logs or {}))
+    return replace(finding, containers=(ailment.alias, ailment.container), log=format_logs(logs or {}))
 
 
-def _format_logs(logs: Mapping[str, str]) -> tuple[str, ...]:
+def format_logs(logs: Mapping[str, str]) -> tuple[str, ...]:
     lines = {name: _drop_repeated_visits(log) for name, log in logs.items()}
     count = SHARED_LOG_LINES if sum(map(bool, lines.values())) > 1 else LOG_LINES
     return tuple(

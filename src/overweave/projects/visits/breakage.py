@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from overweave.agent.model.visits import BEFORE_SWITCH, Site, StandbyVerdict, Visit
+from overweave.agent.model.visits import BEFORE_SWITCH, STEADY_STATUS, Site, StandbyVerdict, Visit
 from overweave.agent.project.containers.port_settings import PortMove
 from overweave.core.errors import Interrupted
 from overweave.core.parallel import start_in_background
@@ -19,8 +19,8 @@ from .advice import Trouble
 from .memory import list_passing
 from .rounds import SiteCheck
 
-STEADY_STATUS, STEADY_SECONDS = 500, 10.0
-"""Only an application that has started gives this answer. Any other failure may be that of a slow start."""
+STEADY_SECONDS = 10.0
+"""A failure that no slow start explains ends a release after so long."""
 CLOSED_STATUS = 502
 """That of a proxy which calls a closed port."""
 ROUTE_SECONDS = 2.0

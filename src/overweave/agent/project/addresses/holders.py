@@ -1,28 +1,36 @@
-"""Keeps Docker from giving away an address that it once chose for a service, and that clients may remember.
+"""Runs the idle containers that keep an address or a name, which Docker does only for a running container.
 
-Docker reserves an address only for a running container, so an idle one holds it.
+A *holder* keeps Docker from giving away an address that it once chose for a service, and that clients may
+remember. A *keeper* is a holder that answers to the names of a held service, and ends by itself.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.model.addresses import HOLD_LABEL, HOLD_PREFIX, Pin
 from overweave.agent.model.pins import ANCHOR_LABEL
 from overweave.agent.project.base.frames import NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import HostProject, run_program
 from overweave.agent.project.base.state import get_name
+from overweave.agent.project.base.threads import map_side_by_side
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
 
+class NameKeeper(TypedDict):
+    network: str
+    pin: Pin
+    names: list[str]
+
+
+def _name_holder(network: str, pin: Pin) -> str:
+    return f"{HOLD_PREFIX}{network}-{pin['address']}"
+
+
 def _name_holders(held: Mapping[str, Sequence[Pin]]) -> dict[str, tuple[str, Pin]]:
-    return {
-        f"{HOLD_PREFIX}{network}-{pin['address']}": (network, pin)
-        for network in held
-        for pin in held[network]
-    }
+    return {_name_holder(network, pin): (network, pin) for network in held for pin in held[network]}
 
 
 def _list_holders(project: HostProject, entries: Sequence[Any]) -> list[Any]:
@@ -30,9 +38,15 @@ def _list_holders(project: HostProject, entries: Sequence[Any]) -> list[Any]:
     return [entry for entry in entries if (entry.get("Labels") or {}).get(HOLD_LABEL) == project.name]
 
 
-def _remove_containers(entries: Iterable[Any]) -> None:
-    if ids := [entry["Id"] for entry in entries]:
-        run_program("the holders of addresses can't be removed", "docker", "rm", "--force", *ids)
+def _remove_containers(project: HostProject, entries: Iterable[Any]) -> None:
+    ids = {entry["Id"] for entry in entries}
+    try:
+        if ids:
+            run_program("the holders of addresses can't be removed", "docker", "rm", "--force", *sorted(ids))
+    except Failure:
+        # Docker may be removing a keeper that has just ended.
+        if any(e["Id"] in ids and e["State"] == "running" for e in project.engine.get("/containers/json")):
+            raise
 
 
 def remove_holders(project: HostProject, held: Mapping[str, Sequence[Pin]]) -> None:
@@ -41,7 +55,7 @@ def remove_holders(project: HostProject, held: Mapping[str, Sequence[Pin]]) -> N
         _list_holders(project, project.engine.get("/containers/json?all=1")),
         _name_holders(held),
     )
-    _remove_containers(entry for entry in holders if get_name(entry) not in wanted)
+    _remove_containers(project, (entry for entry in holders if get_name(entry) not in wanted))
 
 
 def hold_addresses(project: HostProject, held: Mapping[str, Sequence[Pin]]) -> None:
@@ -49,23 +63,57 @@ def hold_addresses(project: HostProject, held: Mapping[str, Sequence[Pin]]) -> N
     entries, wanted = project.engine.get("/containers/json?all=1"), _name_holders(held)
     present = {get_name(entry): entry for entry in _list_holders(project, entries)}
     missing = [name for name in wanted if name not in present or present[name]["State"] != "running"]
-    _remove_containers(present[name] for name in missing if name in present)
+    _remove_containers(project, (present[name] for name in missing if name in present))
     for name in missing:
         network, pin = wanted[name]
         try:
-            _run_holder(project, entries, name, network, pin)
+            anchor = _inspect_anchor(project, entries)
+            program, *words = anchor["Config"]["Entrypoint"] + anchor["Config"]["Cmd"]
+            options = "--restart=always", f"--entrypoint={program}"
+            _run_holder(project, network, pin, *options, anchor["Image"], *words)
         except Failure as e:
             reason = " ".join(map(str, e.args[:2]))
             send_frame(NOTE, f"warning: another container may get {pin['address']} on {network}: {reason}")
 
 
-def _run_holder(project: HostProject, entries: Sequence[Any], name: str, network: str, pin: Pin) -> None:
-    """Run what the host's anchors run. Raises `Failure`."""
+def keep_names(project: HostProject, keepers: Sequence[NameKeeper], seconds: int) -> None:
+    """Run keepers for so many seconds."""
+    entries = project.engine.get("/containers/json?all=1")
+
+    def run_keeper(keeper: NameKeeper) -> str:
+        """Return a warning if it does not start."""
+        options = "--rm", "--entrypoint=sleep", *(f"--network-alias={name}" for name in keeper["names"])
+        try:
+            image = _inspect_anchor(project, entries)["Image"]
+            _run_holder(project, keeper["network"], keeper["pin"], *options, image, str(seconds))
+        except Failure as e:
+            reason = " ".join(map(str, e.args[:2]))
+            return f"warning: look-ups of {keeper['names'][-1]} fail while it is away: {reason}"
+        return ""
+
+    # A run that was cut off may have left one.
+    names = {_name_holder(keeper["network"], keeper["pin"]) for keeper in keepers}
+    _remove_containers(project, (e for e in _list_holders(project, entries) if get_name(e) in names))
+    for warning in filter(None, map_side_by_side(run_keeper, keepers)):
+        send_frame(NOTE, warning)
+
+
+def _inspect_anchor(project: HostProject, entries: Sequence[Any]) -> Any:
+    """Return one of the host's anchors, whose image holders run. Raises `Failure`."""
     anchors = (entry["Id"] for entry in entries if ANCHOR_LABEL in (entry.get("Labels") or {}))
     if not (anchor := project.engine.get(f"/containers/{next(anchors, 'no-anchor')}/json")):
         raise Failure("the host has no anchor")
-    program, *words = anchor["Config"]["Entrypoint"] + anchor["Config"]["Cmd"]
-    options = [f"--name={name}", f"--label={HOLD_LABEL}={project.name}", f"--network={network}"]
-    options += (f"--ip={pin['address']}", *[f"--ip6={pin['address6']}"] * bool(pin["address6"]))
-    options += ("--restart=always", "--stop-signal=SIGKILL", "--log-driver=none", f"--entrypoint={program}")
-    run_program("its holder does not start:", "docker", "run", "--detach", *options, anchor["Image"], *words)
+    return anchor
+
+
+def _run_holder(project: HostProject, network: str, pin: Pin, *words: str) -> None:
+    """Run a holder with further words for `docker run`. Raises `Failure`."""
+    options = [f"--name={_name_holder(network, pin)}", f"--label={HOLD_LABEL}={project.name}"]
+    options += (
+        f"--network={network}",
+        f"--ip={pin['address']}",
+        "--stop-signal=SIGKILL",
+        "--log-driver=none",
+    )
+    options += [f"--ip6={pin['address6']}"] * bool(pin["address6"])
+    run_program("its holder does not start:", "docker", "run", "--detach", *options, *words)

@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.linux.conntrack import ConntrackEntry, delete_stale_connections
+from overweave.agent.linux.holds import hold_calls, hold_published, read_holds
 from overweave.agent.linux.namespaces import enter_namespace
 from overweave.agent.linux.translations import (
     read_detours,
@@ -37,6 +38,7 @@ from overweave.agent.model.addresses import (
     read_network,
 )
 from overweave.agent.model.detours import DETOUR_SECONDS, follow_translations
+from overweave.agent.model.holds import HeldPort, HostHolds
 from overweave.agent.model.pins import ANCHOR_LABEL, get_asked_address, list_endpoints
 from overweave.agent.model.record_format import locate_record
 from overweave.agent.project.base.frames import NOTE, send_frame
@@ -60,7 +62,7 @@ from .books import read_books, remove_book
 from .holders import remove_holders
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
     from overweave.agent.model.placement import Placement
 
@@ -190,8 +192,10 @@ def survey_addresses(project: HostProject, networks: Collection[str] = ()) -> Ad
         name: containers.describe_network(known[name], books) for name in sorted(names & known.keys())
     }
     survey = AddressSurvey(
-        networks=described, books=books, records=records, tables={}, detours={}, unprotected={}
+        networks=described, books=books, records=records, tables={}, detours={}, unprotected={}, holds={}
     )
+    with contextlib.suppress(OSError):
+        survey["holds"][""] = read_holds()
     for key in compose_tables(project.name, {}, described):
         runtime = containers.inspect(key)["HostConfig"].get("Runtime") or ""
         if any(word in runtime for word in OWN_NETWORK_STACKS):
@@ -201,6 +205,7 @@ def survey_addresses(project: HostProject, networks: Collection[str] = ()) -> Ad
             with containers.enter(key):
                 survey["tables"][key] = read_translations()
                 survey["detours"][key] = read_used_detours()
+                survey["holds"][key] = read_holds()
         except (FileNotFoundError, ProcessLookupError):
             continue
         except OSError as e:
@@ -214,9 +219,10 @@ def write_addresses(
     networks: Collection[str],
     translations: Mapping[str, Mapping[str, Translation]],
     seconds: float,
+    holds: HostHolds,
 ) -> None:
     """Save a project's book, and give the clients on the networks its translations, of which some expire
-    after so many seconds."""
+    after so many seconds. They and the host get the ``holds``."""
     if book and os.path.exists(locate_record(project.name)):
         if book != read_books().get(project.name):
             write_durably(locate_book(project.name), book)
@@ -227,6 +233,13 @@ def write_addresses(
     endpoints = {e["container"]: e for network in described.values() for e in network["endpoints"]}
     for key, table in compose_tables(project.name, translations, described).items():
         _write_table(containers, endpoints[key], project.name, table, seconds, list_member_addresses(book))
+        with contextlib.suppress(OSError), containers.enter(key):
+            hold_calls(project.name, [HeldPort(*row) for row in holds["clients"].get(key, ())])
+    try:
+        hold_published(project.name, [HeldPort(*row) for row in holds["published"]])
+    except OSError as e:
+        if holds["published"]:
+            send_frame(NOTE, f"warning: the callers of its published ports can't wait: {e.strerror}")
 
 
 def _write_table(
@@ -275,14 +288,33 @@ def _cut_connections(addresses: Collection[str]) -> None:
         delete_stale_connections(addresses, is_translated)
 
 
-def forget_addresses(project: HostProject) -> None:
-    """Remove a project's translations, holders and book from this host."""
+def _change_all_clients(project: HostProject, change: Callable[[], None]) -> None:
+    """Make a change in the namespace of each container that has one."""
     containers = _Containers(project)
     for entry in (entry for entry in containers.entries if entry["State"] in ("running", "paused")):
         details = containers.inspect(entry["Id"])
         if not details or details["HostConfig"]["NetworkMode"] == "host":
             continue
         with contextlib.suppress(OSError), containers.enter(entry["Id"]):
-            write_translations(project.name, {}, 0)
+            change()
+
+
+def lift_holds(project: HostProject) -> None:
+    """Remove a project's holds from this host. That needs no other host to answer."""
+    _change_all_clients(project, lambda: hold_calls(project.name, ()))
+    with contextlib.suppress(OSError):
+        hold_published(project.name, ())
+
+
+def forget_addresses(project: HostProject) -> None:
+    """Remove a project's translations, holds, holders and book from this host."""
+
+    def forget_tables() -> None:
+        write_translations(project.name, {}, 0)
+        hold_calls(project.name, ())
+
+    _change_all_clients(project, forget_tables)
+    with contextlib.suppress(OSError):
+        hold_published(project.name, ())
     remove_holders(project, {})
     remove_book(project.name)

@@ -77,8 +77,13 @@ def is_listening(project: HostProject, container_id: str) -> bool:
 
 def list_served_ports(container: Any, protocol: str = "tcp") -> set[int]:
     """Return the ports at which an inspected container waits for others; none if it is gone."""
+    return {port for _, port in list_served_addresses(container, protocol)}
+
+
+def list_served_addresses(container: Any, protocol: str = "tcp") -> list[tuple[str, int]]:
+    """Return the same with the address to which each port is bound."""
     bound = _list_bound_ports(container["State"]["Pid"], protocol) if container else ()
-    return {port for address, port in bound if not address.startswith("127.") and address != "::1"}
+    return [(address, port) for address, port in bound if not address.startswith("127.") and address != "::1"]
 
 
 def _list_bound_ports(pid: int, protocol: str) -> list[tuple[str, int]]:

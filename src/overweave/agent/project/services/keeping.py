@@ -67,13 +67,13 @@ class Keeper:
     ) -> None:
         """Find them among some services. Compose's rule is about another image, and the ``edited`` settings.
         What else it would recreate has been changed by us, as in an adoption."""
-        steady = [name for name in services if self._keeps_image(definitions, name)]
+        steady = [name for name in services if self.keeps_image(definitions, name)]
         if steady and (found := {*survey_written_files(self._project, steady, self._order["copied"])}):
             recreated = self._starter.foresee_recreations(found)
             self.writers = found if recreated is None else found - recreated.intersection(edited)
             self._recreated = found if recreated is None else recreated
 
-    def _keeps_image(self, definitions: Definitions, service: str) -> bool:
+    def keeps_image(self, definitions: Definitions, service: str) -> bool:
         if not ((definition := definitions.read(service)) and definition.get("image")):
             return True
         wanted, entries = (

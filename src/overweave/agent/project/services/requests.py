@@ -11,6 +11,7 @@ from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import ARRIVED, OWN, ROOT, STATE_FOLDER, CopyDetails, Deployment, Started
 from overweave.agent.model.service_container import is_replaced
 from overweave.agent.model.shipping import COMPOSE_FILES
+from overweave.agent.project.addresses.pins import send_question
 from overweave.agent.project.addresses.requests import forget_addresses
 from overweave.agent.project.base.exposed_files import ChangedFile
 from overweave.agent.project.base.frames import NOTE, Failure, send_frame
@@ -54,13 +55,14 @@ def start_services(
     rollouts: Sequence[RolloutOrder],
     keeping: KeepingOrder,
     seconds: float,
+    held: Sequence[str],
 ) -> None:
     """Run `docker compose up`, and have it recreate the services with a change that it can't see. One that
     has written files keeps those, unless Compose itself would replace it.
 
     ``data`` has the keys of the data that they start on, and ``named`` those of its anonymous volumes that
     the override mounts by name. The ``forced`` services are recreated in any case, and those in ``rollouts``
-    are replaced in steps.
+    are replaced in steps. The tool is told before any of the ``held`` ones stops.
     """
     record, restarted, before = project.record, [], dict(project.record["started"])
     rolling = {order["service"]: order for order in rollouts}
@@ -68,6 +70,7 @@ def start_services(
     former, definitions, censuses = _list_ids(project, services), Definitions(project), CensusTaker(project)
     broken = find_broken_services(project, definitions, services)
     if keeping["is_undo"]:
+        _announce_stops(held)
         stop_unless_changed(project, services)
     else:
         censuses.list_files(definitions, services, keeping["compared"])
@@ -107,6 +110,10 @@ def start_services(
         keeper = Keeper(project, starter, keeping, seconds)
         # Only Compose's own rule removes any other container.
         keeper.find_writers(definitions, {*outdated, *(former.keys() - edited)} - {*forced}, edited)
+        if not keeping["is_undo"]:
+            # A build may have given the image that runs already.
+            steady = unchanged - edited - outdated - {*restarted}
+            _announce_stops([n for n in held if not (n in steady and keeper.keeps_image(definitions, n))])
         done = keeper.update_writers(outdated, broken, rolling)
         rolling = {n: order for n, order in rolling.items() if not keeper.keeps_files(n)}
         pending = services.keys() - rolling.keys() - done
@@ -135,6 +142,12 @@ def start_services(
         censuses.finish()
         observe_data(project, list_used_keys(project, services))
         project.save_record()
+
+
+def _announce_stops(services: Sequence[str]) -> None:
+    """Wait until the callers of some services are held. Raises `EOFError` if the tool is gone."""
+    if services:
+        send_question(services)
 
 
 def _record_failure(

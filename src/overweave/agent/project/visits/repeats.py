@@ -62,7 +62,7 @@ class VisitRepeater(NamedTuple):
         """Repeat a visit from another address, by default a new one. If the server treats that otherwise than
         it does the host, this and later repetitions go to the host's port."""
         if made.namespace:
-            other = self.make(made._replace(caller=caller or _choose_caller()))
+            other = self.make(made._replace(caller=caller or choose_caller()))
             if _is_treated_as_usual(other):
                 return other
         return self.make(made._replace(namespace="", caller=""))
@@ -119,7 +119,7 @@ def _is_lasting(failures: int, seconds: float) -> bool:
     return seconds >= (MIN_FAILING_SECONDS if failures >= MIN_FAILURES else 2 * VISIT_SECONDS)
 
 
-def _choose_caller() -> str:
+def choose_caller() -> str:
     """Return a loopback address outside 127.0.0.0/16, which some servers trust. nginx's `ip_hash` ignores the
     last number."""
     return "127.{}.{}.{}".format(*(1 + byte % 254 for byte in os.urandom(3)))

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import threading
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.programs import NGINX_PROXY
 from overweave.agent.model.shared_containers import is_one_off
 from overweave.agent.model.visits import Route, Site, Visit, VisitOrder
 from overweave.agent.project.base.state import get_label, get_name, is_of_service
+from overweave.agent.project.base.threads import map_side_by_side
 
 from .choice import Claim, VisitChooser
 from .entrances import ContainerReader, Entrance
@@ -145,21 +145,15 @@ def count_replicas(record: ProjectRecord) -> int:
 def make_visits(visits: Sequence[Visit], *, is_patient: bool, replicas: Mapping[str, int]) -> list[Visit]:
     """Return the visits with their answers. They are made side by side, and often enough to reach the
     ``replicas`` of their projects."""
-    made, waiting, repeater = list(visits), iter(range(len(visits))), VisitRepeater()
+    repeater = VisitRepeater()
 
-    def work() -> None:
-        for index in waiting:
-            is_expected = is_patient or visits[index].is_listed or visits[index].has_answered
-            visit = make_visit(visits[index], VISIT_SECONDS if is_expected else QUICK_SECONDS)
-            if is_expected and visit.may_be_limited:
-                visit = repeater.repeat_elsewhere(visit)
-            if visit.is_passed and not visit.is_misdirected and replicas.get(visit.project, 1) > 1:
-                visit = repeater.sample_replicas(visit, replicas[visit.project])
-            made[index] = visit
+    def make(visit: Visit) -> Visit:
+        is_expected = is_patient or visit.is_listed or visit.has_answered
+        made = make_visit(visit, VISIT_SECONDS if is_expected else QUICK_SECONDS)
+        if is_expected and made.may_be_limited:
+            made = repeater.repeat_elsewhere(made)
+        if made.is_passed and not made.is_misdirected and replicas.get(made.project, 1) > 1:
+            made = repeater.sample_replicas(made, replicas[made.project])
+        return made
 
-    threads = [threading.Thread(target=work, daemon=True) for _ in visits[:MAX_THREADS]]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    return made
+    return map_side_by_side(make, visits, MAX_THREADS)

@@ -1,0 +1,75 @@
+"""Waits until the services that get no new connections have finished their open requests.
+
+The kernel knows no requests. A connection counts as busy while its client has spoken last, or if either side
+has just spoken: a page may be between two of its queries.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import struct
+import time
+from typing import TYPE_CHECKING
+
+from overweave.agent.linux.listeners import DIAG_MESSAGE_BYTES, NETLINK_SOCK_DIAG, dump_sockets
+from overweave.agent.linux.namespaces import enter_namespace
+from overweave.agent.linux.netlink import open_netlink_socket, parse_attributes
+from overweave.agent.project.base.host_project import HostProject
+
+from .servers import inspect_running
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping
+
+ESTABLISHED, SYN_SENT, SYN_RECEIVED, CLOSE_WAIT = 1, 2, 3, 8
+TCP_INFO, LAST_SENT_OFFSET = 2, 44
+"""The attribute of an inet_diag_msg with the tcp_info, and where that has tcpi_last_data_sent."""
+RECENT_SECONDS, POLL_SECONDS = 2.0, 0.05
+FLIGHT_SECONDS = 0.2
+"""For a connection that a client has begun just before the hold."""
+
+
+def await_quiet(
+    project: HostProject, ports: Mapping[str, Collection[int]], seconds: float, longest: float
+) -> None:
+    """Wait until some services have no busy connection at their ports, for at most so many seconds. While one
+    of their own calls still waits, as after the hold of their database, that time begins anew, up to the
+    ``longest``."""
+    began = renewed = time.monotonic()
+    servers = [
+        (c["State"]["Pid"], own) for name, own in ports.items() for c in inspect_running(project, name)
+    ]
+    time.sleep(min(FLIGHT_SECONDS, seconds))
+    while time.monotonic() < min(renewed + seconds, began + longest):
+        sockets = [(message, own) for pid, own in servers for message in _list_connections(pid)]
+        if not any(_is_busy(message, own) for message, own in sockets):
+            return
+        if any(message[1] == SYN_SENT for message, _ in sockets):
+            renewed = time.monotonic()
+        time.sleep(POLL_SECONDS)
+
+
+def _list_connections(pid: int) -> list[bytes]:
+    """Return the inet_diag_msg of each open TCP connection of a process; none if it has ended."""
+    states = ESTABLISHED, SYN_SENT, SYN_RECEIVED, CLOSE_WAIT
+    with contextlib.suppress(OSError):
+        with enter_namespace(f"/proc/{pid}/ns/net"):
+            sock = open_netlink_socket(NETLINK_SOCK_DIAG)
+        with sock:
+            return [
+                message
+                for family in (socket.AF_INET, socket.AF_INET6)
+                for message in dump_sockets(sock, family, socket.IPPROTO_TCP, states, extension=TCP_INFO)
+            ]
+    return []
+
+
+def _is_busy(message: bytes, ports: Collection[int]) -> bool:
+    (port,), (unread, unsent) = struct.unpack_from("!H", message, 4), struct.unpack_from("=II", message, 56)
+    if port not in ports:
+        return False
+    if not (details := parse_attributes(message[DIAG_MESSAGE_BYTES:]).get(TCP_INFO)):
+        return True  # Its handshake is under way.
+    since_sent, since_received = (ms / 1000 for ms in struct.unpack_from("=I4xI", details, LAST_SENT_OFFSET))
+    return bool(unread or unsent) or since_received < since_sent or since_sent < RECENT_SECONDS
