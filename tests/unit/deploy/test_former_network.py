@@ -7,6 +7,7 @@ from tests.contract.fakes import FakeClock, FakeEngine, FakeHost
 from tests.golden.site import inventory_of
 from tests.golden.test_plans import make_deployed_site
 
+from overweave.agent.model.former_subnets import FORMER_SUBNETS_FILE
 from overweave.core.errors import EngineError
 from overweave.core.model import Access, Host
 from overweave.core.parallel import CancelFlag
@@ -15,6 +16,7 @@ from overweave.deploy.plan import plan_deployment
 from overweave.fleet.session import Session
 from overweave.remote.host_lock import FleetLock
 from overweave.remote.steps import RemoveNetwork
+from overweave.remote.steps.context import StepContext
 
 FORMER_NETWORK = ["overlay", "global", ["10.99.0.0/16"], {}]
 
@@ -56,6 +58,13 @@ def test_failed_network_replacement_restarts_idle_anchor_containers_on_old_netwo
     for name, host in session.hosts.items():
         assert host.engine.container(f"overweave-anchor-overweave-{name}")["State"]["Running"]
     assert recover_from_failure(session, plan[1]) == ["network overweave is as it was before"]
+
+
+def test_every_host_notes_the_subnet_of_a_replaced_overlay(session, plan):
+    (removal,) = (step for step in plan[1].steps if isinstance(step, RemoveNetwork))
+    removal.run(StepContext(session.hosts, None, session.clock, session.cancel, session.progress))
+    notes = [host.path(FORMER_SUBNETS_FILE).read_text() for host in session.hosts.values()]
+    assert notes == ["10.99.0.0/16 overweave\n"] * 2
 
 
 def test_lost_network_is_reported_with_recreate_command(session, plan):

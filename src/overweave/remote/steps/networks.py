@@ -124,7 +124,7 @@ class RemoveNetwork(HostStep):
     """Remove a Docker network.
 
     If the network is being replaced, ``former`` is its old specification, from which a rollback recreates
-    it, and the host notes its subnets for `check`. With None, the removal is final. ``swarm_ends`` says that
+    it, and its hosts note its subnets for `check`. With None, the removal is final. ``swarm_ends`` says that
     the same plan dissolves the swarm, which removes its networks in any case.
     """
 
@@ -145,7 +145,10 @@ class RemoveNetwork(HostStep):
             whole = self.former.get("Labels", {}).get(ROUTED_LABEL)
             subnets = filter(None, (whole, *(pool["Subnet"] for pool in self.former["IPAM"]["Config"])))
             note = format_former_subnets(self.name, subnets)
-            context.do(self.host, change_script(_APPEND_SCRIPT, FORMER_SUBNETS_FILE, note))
+            append = change_script(_APPEND_SCRIPT, FORMER_SUBNETS_FILE, note)
+            # One host removes an overlay for all.
+            hosts = [*context.writers] if self.former["Driver"] == "overlay" else [self.host]
+            context.each(hosts, lambda host: context.do(host, append))
 
         def try_remove_network() -> None:
             try:
