@@ -162,6 +162,9 @@ def test_deployment_restarts_the_engines_of_a_cluster_in_turns_and_none_beside_a
         moments = [moment for outage in outages for moment in outage]
         assert (moments, moments[0] > "2") == (sorted(moments), True)
 
+        # One that Docker has yet to check may only be slow, and is waited for.
+        status = "docker inspect -f '{{.State.Health.Status}}' quorum-db3-1"
+        wait_for(lambda: cluster.on(3, status).strip() == "healthy", 90, "Docker's first check")
         cluster.on(3, "docker exec quorum-db3-1 killall httpd")
         with cluster.expect_restarts():
             refused = deploy_after_edits([2])
