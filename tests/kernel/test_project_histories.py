@@ -10,6 +10,7 @@ from tests.kernel.project_fleet.adoption_history import BEGINNINGS, AdoptionHist
 from tests.kernel.project_fleet.disk_history import LAYOUTS, DiskHistory
 from tests.kernel.project_fleet.handwork_history import HandworkHistory
 from tests.kernel.project_fleet.history import History, run_history
+from tests.kernel.project_fleet.hold_history import HoldHistory
 from tests.kernel.project_fleet.member_history import MemberHistory
 from tests.kernel.project_fleet.replica_history import ReplicaHistory
 from tests.lab.test_released import extract_release
@@ -23,6 +24,7 @@ ADOPTION_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", len(BEGINNINGS)))
 HANDWORK_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "3"))
 MEMBER_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "4"))
 REPLICA_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "3"))
+HOLD_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "2"))
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -63,6 +65,13 @@ def test_no_history_leads_a_write_to_the_data_of_another_replica(project_hosts, 
     history = run_history(project_hosts, seed, 10, ReplicaHistory)
     assert not history.broken, "\n".join([*history.log, *history.broken])
     assert history.detours
+
+
+@pytest.mark.parametrize("seed", range(HOLD_SEEDS))
+def test_no_history_leaves_a_hold_for_more_than_a_minute(project_hosts, seed):
+    history = run_history(project_hosts, seed, 8, HoldHistory)
+    assert not history.broken, "\n".join([*history.log, *history.broken])
+    assert history.orphans
 
 
 @pytest.mark.long

@@ -33,7 +33,7 @@ OPTIONS = {
     "rm": "--force|-f --volumes|-v",
     "rmi": "--no-prune",
     "run": "--detach --name= --label= --network= --ip= --ip6= --entrypoint= --restart= --stop-signal= "
-    "--log-driver=",
+    "--log-driver= --rm --network-alias=",
     "stop": "--timeout=|-t=",
     "system prune": "--all|-a --force|-f",
     "volume create": "--label=",
@@ -55,6 +55,7 @@ class Engine:
 
     `VOLUMES` has the images that declare one. Any image can be pulled, unless the
     engine ``fails_to_pull``. Containers get addresses only in the ``networks`` that a test has added.
+    There, one with `LISTENS=PORT` in its environment does so.
     """
 
     def __init__(self, name: str, root: Path):
@@ -231,7 +232,7 @@ class Engine:
         keys = {"ip": "IPv4Address", "ip6": "IPv6Address"}
         asked = {key: options[option][-1] for option, key in keys.items() if option in options}
         self.networks[network].check_addresses(asked)
-        endpoints = {network: Endpoint(asked=asked)}
+        endpoints = {network: Endpoint(options.get("network-alias", []), asked)}
         container = self.create_container("", "", "", config, networks=[network], endpoints=endpoints)
         self.start_container(container)
         return container.id
@@ -378,6 +379,8 @@ class Engine:
         container.error = ""
         if networks:
             container.sandbox = Sandbox()
+            if port := container.config["environment"].get("LISTENS"):
+                container.sandbox.listen(int(port))
             # A server ends only by being stopped.
             self._write_state_file(container, was_stopped=True)
 

@@ -22,6 +22,8 @@ class Sandbox:
     def __init__(self):
         self._has_ended, self._ports, entered = threading.Event(), None, Future()
 
+        self._listeners = []
+
         def hold():
             try:
                 load_system_call("unshare")(CLONE_NEWNET)
@@ -36,6 +38,12 @@ class Sandbox:
 
     def close(self):
         self._has_ended.set()
+        for listener in self._listeners:
+            listener.close()
+
+    def listen(self, port):
+        with self.entered():
+            self._listeners.append(socket.create_server(("", port)))
 
     def entered(self):
         return enter_namespace(f"/proc/{self.pid}/ns/net")

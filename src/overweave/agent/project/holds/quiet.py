@@ -37,17 +37,22 @@ def await_quiet(
     of their own calls still waits, as after the hold of their database, that time begins anew, up to the
     ``longest``."""
     began = renewed = time.monotonic()
-    servers = [
-        (c["State"]["Pid"], own) for name, own in ports.items() for c in inspect_running(project, name)
-    ]
+    running = inspect_running(project, ports)
+    servers = [(c["State"]["Pid"], own) for name, own in ports.items() for c in running[name]]
     time.sleep(min(FLIGHT_SECONDS, seconds))
     while time.monotonic() < min(renewed + seconds, began + longest):
-        sockets = [(message, own) for pid, own in servers for message in _list_connections(pid)]
-        if not any(_is_busy(message, own) for message, own in sockets):
+        counts = [count_open_requests(pid, own) for pid, own in servers]
+        if not any(busy for busy, _ in counts):
             return
-        if any(message[1] == SYN_SENT for message, _ in sockets):
+        if any(waiting for _, waiting in counts):
             renewed = time.monotonic()
         time.sleep(POLL_SECONDS)
+
+
+def count_open_requests(pid: int, ports: Collection[int]) -> tuple[int, int]:
+    """Return how many connections to some ports of a process are busy, and how many of its own calls wait."""
+    messages = _list_connections(pid)
+    return sum(_is_busy(message, ports) for message in messages), sum(m[1] == SYN_SENT for m in messages)
 
 
 def _list_connections(pid: int) -> list[bytes]:

@@ -5,6 +5,7 @@ These requests take no lock: the tool sends them while another one replaces the 
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.holds import (
@@ -23,6 +24,7 @@ from overweave.agent.model.holds import (
 from overweave.agent.model.pins import list_endpoints
 from overweave.agent.model.visits import DEFAULT_PORTS, STEADY_STATUS, Route, Site, Visit
 from overweave.agent.project.base.host_project import HostProject
+from overweave.agent.project.base.state import get_label
 from overweave.agent.project.base.threads import map_side_by_side
 from overweave.agent.project.containers.ports import list_served_addresses, list_served_ports
 from overweave.agent.project.readiness.health_checks import HealthCheck, read_health
@@ -30,6 +32,7 @@ from overweave.agent.project.visits.entrances import ALL_ADDRESSES
 from overweave.agent.project.visits.protocols import choose_scheme, find_checked_ports
 from overweave.agent.project.visits.repeats import choose_caller
 from overweave.agent.project.visits.request import make_visit
+from overweave.agent.runtime.engine import EngineError
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -39,16 +42,21 @@ FIRST_EPHEMERAL_PORT = 32768
 VISIT_SECONDS = 5.0
 
 
-def inspect_running(project: HostProject, service: str) -> list[Any]:
-    """Return the details of a service's containers that run, or that Docker is about to start again."""
-    entries = (e for e in project.list_entries([service]) if e["State"] in ("running", "restarting"))
-    return [*filter(None, (project.engine.get(f"/containers/{entry['Id']}/json") for entry in entries))]
+def inspect_running(project: HostProject, services: Collection[str]) -> dict[str, list[Any]]:
+    """Return the details of each service's containers that run, or that Docker is about to start again."""
+    found: dict[str, list[Any]] = {name: [] for name in services}
+    for entry in (e for e in project.list_entries(services) if e["State"] in ("running", "restarting")):
+        # It may be in the middle of its removal.
+        with contextlib.suppress(EngineError):
+            if container := project.engine.get(f"/containers/{entry['Id']}/json"):
+                found[get_label(entry, "service")].append(container)
+    return found
 
 
 def describe_servers(project: HostProject, services: Sequence[str]) -> list[Server]:
     """Return what each of the services offers now."""
-    running = [(name, inspect_running(project, name)) for name in services]
-    return map_side_by_side(lambda pair: _describe_server(project, *pair), running)
+    running = inspect_running(project, services)
+    return map_side_by_side(lambda name: _describe_server(project, name, running[name]), services)
 
 
 def _describe_server(project: HostProject, service: str, containers: Sequence[Any]) -> Server:
@@ -73,7 +81,8 @@ def _describe_server(project: HostProject, service: str, containers: Sequence[An
         for network, endpoint in list_endpoints(container).items():
             own = filter(None, (endpoint.get("IPAddress"), endpoint.get("GlobalIPv6Address")))
             server["addresses"].setdefault(network, []).extend(own)
-            names = {container["Name"].lstrip("/"), *(endpoint.get("Aliases") or ())} - {container["Id"][:12]}
+            aliases = (name for key in ("Aliases", "DNSNames") for name in endpoint.get(key) or ())
+            names = {container["Name"].lstrip("/"), *aliases} - {container["Id"][:12]}
             if takes_any_address:
                 server["names"][network] = sorted({*server["names"].get(network, ()), *names})
     outer_ports = {inner: port for _, port, inner in bindings}
@@ -126,14 +135,16 @@ def examine_servers(project: HostProject, servers: Sequence[tuple[str, Server]])
     """Return how far each service is from what it has offered. Containers that still have the ``starts`` of
     their `Server` are yet to stop, and don't count."""
 
-    def examine_server(pair: tuple[Server, Sequence[Any]]) -> Look:
-        server, containers = pair
-        new = [c for c in containers if server["starts"].get(c["Id"]) != c["State"]["StartedAt"]]
+    running = inspect_running(project, [name for name, _ in servers])
+
+    def examine_server(pair: tuple[str, Server]) -> Look:
+        name, server = pair
+        new = [c for c in running[name] if server["starts"].get(c["Id"]) != c["State"]["StartedAt"]]
         # Callers may get to any of them.
         looks = [Look(_examine_container(server, container), container["Id"]) for container in new]
         return min(looks, key=lambda look: look.state == ANSWERS, default=Look())
 
-    return map_side_by_side(examine_server, [(own, inspect_running(project, name)) for name, own in servers])
+    return map_side_by_side(examine_server, servers)
 
 
 def _examine_container(server: Server, container: Any) -> str:

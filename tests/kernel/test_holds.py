@@ -1,0 +1,105 @@
+"""A hold makes real connections wait, and touches nothing else."""
+
+import contextlib
+import select
+import socket
+import subprocess
+
+import pytest
+from tests.kernel.project_fleet.sandbox import LOCAL_ROUTES, Sandbox
+
+from overweave.agent.linux.holds import hold_calls, hold_published, read_holds
+from overweave.agent.linux.translations import write_translations
+from overweave.agent.model.addresses import Target
+from overweave.agent.model.holds import HOLD_SECONDS, HeldPort
+from overweave.agent.project.holds.quiet import count_open_requests
+
+pytestmark = pytest.mark.kernel
+FAMILIES = [("10.0.0.1", "10.0.0.2"), ("fd00::1", "fd00::2")]
+
+
+@pytest.fixture
+def sockets():
+    """Run the test in a namespace in which all addresses are local, and the ports 80 and 22 are open."""
+    with contextlib.closing(Sandbox()) as sandbox, sandbox.entered(), contextlib.ExitStack() as stack:
+        subprocess.run(("ip", "-batch", "-"), input=LOCAL_ROUTES, env={"PATH": "/sbin:/bin"}, check=True)
+        stack.pid, stack.servers = sandbox.pid, {}
+        for port in (80, 22):
+            server = socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True)
+            stack.servers[port] = stack.enter_context(server)
+        yield stack
+
+
+def call(sockets, address, port=80):
+    caller = sockets.enter_context(socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET))
+    caller.setblocking(False)
+    caller.connect_ex((address, port))
+    return caller
+
+
+def is_connected(caller, seconds=0.1):
+    has_ended = select.select([], [caller], [], seconds)[1]
+    assert not caller.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+    return bool(has_ended)
+
+
+@pytest.mark.parametrize(("held", "other"), FAMILIES)
+def test_only_new_calls_of_the_held_port_wait_and_then_get_through(sockets, held, other):
+    is_connected(older := call(sockets, held))
+    server = sockets.enter_context(sockets.servers[80].accept()[0])
+    hold_calls("shop", [HeldPort(held, 80, 30)])
+    waiting = call(sockets, held)
+    older.send(b"?")
+    others = [is_connected(call(sockets, held, 22)), is_connected(call(sockets, other))]
+    assert (is_connected(waiting), others, server.recv(1)) == (False, [True, True], b"?")
+
+    hold_calls("shop", ())
+    assert (is_connected(waiting, 15), read_holds()) == (True, {})
+
+
+def test_hold_ends_by_itself_however_long_it_was_asked_for(sockets):
+    hold_calls("shop", [HeldPort("10.0.0.1", 80, 0), HeldPort("10.0.0.2", 80, 3600)])
+    assert is_connected(call(sockets, "10.0.0.1"), 15)
+    ((address, port, seconds),) = read_holds()["shop"]
+    assert (address, port, 0 < seconds <= HOLD_SECONDS < 60) == ("10.0.0.2", 80, True)
+
+
+@pytest.mark.parametrize(("held", "other"), FAMILIES)
+def test_hold_is_on_the_address_to_which_a_call_is_led(sockets, held, other):
+    hold_calls("shop", [HeldPort(held, 80, 30)])
+    write_translations("shop", {held: Target(address=other, expires=False)}, 0)
+    assert is_connected(call(sockets, held))
+    write_translations("shop", {other: Target(address=held, expires=False)}, 0)
+    assert not is_connected(call(sockets, other))
+
+
+def test_projects_hold_and_lift_on_their_own(sockets):
+    for project, address in (("shop", "10.0.0.1"), ("blog", "10.0.0.2")):
+        hold_calls(project, [HeldPort(address, 80, 30)])
+    hold_calls("shop", ())
+    assert [is_connected(call(sockets, address)) for address in FAMILIES[0]] == [True, False]
+
+
+def test_published_port_is_held_at_the_addresses_of_the_host_in_its_family(sockets):
+    hold_published("shop", [HeldPort("0.0.0.0", 80, 30)])
+    calls = (("127.0.0.1", 80), ("127.0.0.1", 22), ("::1", 80), ("10.0.0.1", 80))
+    assert [is_connected(call(sockets, *pair)) for pair in calls] == [False, True, True, True]
+    hold_published("shop", [HeldPort("::", 80, 30)])
+    assert [is_connected(call(sockets, *pair)) for pair in calls] == [True, True, False, True]
+
+
+def test_request_is_open_until_it_is_answered_and_its_connection_rests(sockets, monkeypatch):
+    monkeypatch.setattr("overweave.agent.project.holds.quiet.RECENT_SECONDS", 0.05)
+
+    def count_after_a_rest(port=80):
+        select.select([], [], [], 0.1)
+        return count_open_requests(sockets.pid, [port])[0]
+
+    is_connected(caller := call(sockets, "10.0.0.1"))
+    server = sockets.enter_context(sockets.servers[80].accept()[0])
+    assert count_after_a_rest() == 0
+    caller.send(b"?")
+    server.recv(1)
+    assert (count_after_a_rest(), count_after_a_rest(22)) == (1, 0)
+    server.send(b"!")
+    assert count_after_a_rest() == 0

@@ -1,0 +1,141 @@
+"""Which callers a run holds, and from when until when, as the clients' own kernels show."""
+
+import json
+
+import pytest
+from tests.kernel.project_fleet import tool
+from tests.kernel.project_fleet.checkout import NETWORK
+from tests.kernel.project_fleet.commands import open_session
+from tests.kernel.project_fleet.hold_history import cut_all_connections, list_held_ports, list_keepers
+from tests.kernel.project_fleet.networks import KINDS
+from tests.kernel.test_project_addresses import Site
+
+from overweave.core.errors import ConnectionProblem, OverweaveError
+from overweave.projects.daily.control import plan_stop
+from overweave.projects.survey.facts import survey_project
+
+pytestmark = pytest.mark.kernel
+PORT = 5000
+
+
+class HeldSite(Site):
+    """Its api listens. ``moments`` has what the proxy waits for at each stop and start of the api."""
+
+    def __init__(self, hosts, folder, kind="overlay", **api):
+        super().__init__(hosts, folder, KINDS[kind](NETWORK), **api)
+        self.moments = []
+        for host in hosts:
+            host.engine.on_start = self.note_start
+        self.watch_stops()
+
+    def write_release(self, others=(), **environment):
+        super().write_release(others, **{"LISTENS": str(PORT), **environment})
+
+    def watch_stops(self):
+        for host in self.hosts:
+            for container in (c for c in host.engine.containers if c.service == "api"):
+                container.on_stop = lambda own=container: self.note("stop", own)
+
+    def note_start(self, container):
+        if container.service == "api":
+            self.note("start", container)
+
+    def note(self, event, container):
+        """Note whether each of the container's addresses is held, and how many keepers have its name."""
+        held = {own[:2] for name, own in list_held_ports([self.a]) if "proxy" in name}
+        addresses = container.endpoints[NETWORK].addresses.values()
+        keepers = [c for c in list_keepers(self.hosts) if "api" in c.endpoints[NETWORK].aliases]
+        self.moments.append((event, {(address, PORT) in held for address in addresses}, len(keepers)))
+
+    def take_moments(self):
+        assert (list_held_ports(self.hosts), list_keepers(self.hosts)) == ([], [])
+        moments, self.moments = self.moments, []
+        self.watch_stops()
+        return moments
+
+
+@pytest.fixture(autouse=True)
+def _leave_hosts_alone(project_hosts):
+    yield
+    for host in project_hosts:
+        host.engine.on_start, host.on_send = lambda container: None, lambda data: data
+        for container in host.engine.containers:
+            container.on_stop = None
+
+
+HELD = [("stop", {True}, 1), ("start", {True}, 1)]
+
+
+@pytest.mark.parametrize("kind", ["overlay", "routed"])
+def test_callers_wait_in_an_update_a_rollback_a_restart_and_a_move(project_hosts, tmp_path, kind):
+    site = HeldSite(project_hosts, tmp_path, kind, deploy={"update_config": {"order": "stop-first"}})
+    site.write_release()
+    for command in ("up --watch-for=0", "rollback", "drain b"):
+        site.run(command)
+        assert (command, site.take_moments()) == (command, HELD)
+    tool.run_steps(site.hosts, tool.list_restart_steps(site.hosts, "api"))
+    assert site.take_moments() == HELD
+
+
+def test_address_of_a_name_s_keeper_leads_to_the_service_and_is_used_again(project_hosts, tmp_path):
+    site, lent = HeldSite(project_hosts, tmp_path), set()
+    site.b.engine.on_start = lambda c: lent.update(
+        () if c.service else c.endpoints[NETWORK].addresses.values()
+    )
+    for _ in range(2):
+        site.write_release()
+        site.run("up --watch-for=0")
+    assert site.call(lent) == site.get_run("api").addresses
+    assert not site.type("up", dry_run=True).plan
+
+
+def test_callers_wait_until_a_release_that_crashes_is_undone(project_hosts, tmp_path):
+    site = HeldSite(project_hosts, tmp_path)
+    site.write_release(CRASH="1", LISTENS="")
+    with pytest.raises(OverweaveError, match="is back at release 1"):
+        site.run("up")
+    assert site.take_moments() == [*HELD, HELD[1]]
+
+
+def test_nobody_waits_for_a_stop_or_for_a_service_without_a_port(project_hosts, tmp_path):
+    site, session = HeldSite(project_hosts, tmp_path), open_session(project_hosts)
+    stages = plan_stop(session, "shop", survey_project(session, "shop"), ["api"])
+    tool.run_steps(site.hosts, [step for stage in stages for step in stage.steps])
+    for _ in range(2):
+        site.write_release(LISTENS="")
+        site.run("up --watch-for=0")
+        assert site.take_moments() == [("stop", {False}, 0), ("start", {False}, 0)]
+
+
+def test_members_are_not_held(project_hosts, tmp_path):
+    site = HeldSite(project_hosts, tmp_path)
+    site.run("up --watch-for=0 --place=api=b,c --members=api")
+    site.take_moments()
+    site.write_release()
+    site.run("up --watch-for=0")
+    assert site.take_moments() == [("stop", {False}, 0), ("start", {False}, 0)] * 2
+
+
+def test_replicas_need_no_keeper_of_their_name(project_hosts, tmp_path):
+    site = HeldSite(project_hosts, tmp_path)
+    site.run("up --watch-for=0 --place=api=b,c")
+    site.take_moments()
+    site.write_release()
+    site.run("up --watch-for=0")
+    assert site.take_moments() == [("stop", {True}, 0), ("start", {True}, 0)] * 2
+
+
+def test_next_run_lifts_the_holds_of_a_dead_tool(project_hosts, tmp_path):
+    site = HeldSite(project_hosts, tmp_path)
+    files = json.loads((site.folder / "compose.yaml").read_text())
+    site.write_release()
+    cut_all_connections(site.hosts, "await_quiet", 0)
+    with pytest.raises(ConnectionProblem):
+        site.run("up")
+    assert (len(list_held_ports(site.hosts)), len(list_keepers(site.hosts)), site.moments) == (2, 1, [])
+
+    for host in site.hosts:
+        host.on_send = lambda data: data
+    (site.folder / "compose.yaml").write_text(json.dumps(files))
+    site.run("up --watch-for=0")
+    site.take_moments()
