@@ -45,6 +45,7 @@ MODES = (
     "policy",
     "networks",
     "up",
+    "daily",
     "proxy",
     "releases",
     "start-first",
@@ -83,6 +84,7 @@ Each with a --help of its own:
   scripts/bench policy                          what 1,000 rules cost, and how soon a container has its rights
   scripts/bench networks                        10 networks against none, 50 against 5, and broadcasts
   scripts/bench up                              `up` and a move of data, beside ssh with Compose and tar
+  scripts/bench daily                           each task of a project's user, beside Compose over ssh
   scripts/bench proxy TRAEFIK                   how soon Traefik has a route, and the fleet socket's memory
   scripts/bench releases [TRAEFIK]              the requests that updates lose behind stock proxies
   scripts/bench start-first                     how long a release takes, beside plain Compose
