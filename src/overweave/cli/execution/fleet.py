@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +25,7 @@ from overweave.core.model import (
 from overweave.core.wording import split_comma_list
 from overweave.inventory import decode, hosts_option
 from overweave.inventory.inventory import Inventory
+from overweave.inventory.remembered import recall_inventory_file
 from overweave.inventory.values import parse_subnet, refuse_unsupported_encryption
 
 from .inventory_file import (
@@ -76,7 +77,7 @@ def load_fleet(
 
     Raises `UsageError`, `InventoryError`, and the errors of `vagrant.read_ssh_access`.
     """
-    chosen = read_inventory(hosts, file, may_be_lab=may_be_lab).choose(hosts)
+    chosen = read_inventory(hosts, file, may_be_lab=may_be_lab, recalls=True).choose(hosts)
     if chosen.compose and not file:
         chosen = replace(chosen, inventory_folder=find_inventory_folder(hosts, may_be_lab=may_be_lab))
     if excluded := set(split_comma_list(without)):
@@ -136,17 +137,21 @@ def apply_encryption_options(chosen: Fleet, *, encrypt: bool, no_encrypt: bool) 
     return replace(chosen, tunnel=tunnel, declines_tunnel=no_encrypt)
 
 
-def read_inventory(hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool = True) -> Inventory:
+def read_inventory(
+    hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool = True, recalls: bool = False
+) -> Inventory:
     """Read the command's inventory: ``file``, else $OVERWEAVE_INVENTORY, else a local lab's (if
     ``may_be_lab``) or the default file.
 
-    ``hosts`` are the words of -H. See `load_fleet` for the exact rules and the errors.
+    ``hosts`` are the words of -H. See `load_fleet` for the exact rules and the errors. If it ``recalls`` a
+    file, the result lacks ``given``.
     """
+    read = partial(_read_source, hosts=hosts, recalls=recalls)
     source = file or os.environ.get(INVENTORY_ENV_VAR)
     if source:
-        return _read_source(source, hosts, from_option=bool(file))
+        return read(source, from_option=bool(file))
     lab = find_in_cwd_or_parents(LAB_INVENTORY) if may_be_lab else None
-    lab_inventory = _read_source(str(lab), hosts, from_option=True) if lab else None
+    lab_inventory = read(str(lab), from_option=True) if lab else None
     if (
         lab_inventory
         and lab_inventory.fleet
@@ -154,7 +159,7 @@ def read_inventory(hosts: Sequence[str], file: str | None = None, *, may_be_lab:
     ):
         return lab_inventory
     if not hosts and (default_path := find_in_cwd_or_parents(DEFAULT_INVENTORY)):
-        return _read_source(str(default_path), hosts, from_option=True)
+        return read(str(default_path), from_option=True)
     if not hosts and may_be_lab and (labs := sorted(Path().glob(NAMED_LAB_GLOB))):
         raise UsageError(
             "no hosts",
@@ -177,31 +182,33 @@ def parse_batch(text: str) -> Batch:
     return Batch(percent=int(number)) if percent else Batch(count=int(number))
 
 
-def _read_source(source: str, hosts: Sequence[str], *, from_option: bool) -> Inventory:
+def _read_source(source: str, hosts: Sequence[str], *, from_option: bool, recalls: bool) -> Inventory:
     """Read an inventory from Vagrant, a file or standard input, as ``source`` says. ``hosts`` selects
     Vagrant's machines.
 
     ``from_option`` is false if ``source`` came from $OVERWEAVE_INVENTORY; the error for a missing file
     then says so.
     """
-    # Imported late: a run with only -H would wait a third of a second for pydantic and the schema.
-    from overweave.inventory import load
-
     if source.startswith(VAGRANT_PREFIX):
         return Inventory(
             _load_vagrant_fleet(source.removeprefix(VAGRANT_PREFIX), parse_host_names(hosts)),
             "the machines of Vagrant",
         )
-    if source != STDIN:
-        path = Path(source).expanduser()
-        if not from_option and not path.exists():
-            raise BadInventory(
-                f"{path}: no such inventory",
-                hint=f"{INVENTORY_ENV_VAR} in the environment names it: correct it, "
-                f"or `unset {INVENTORY_ENV_VAR}`",
-            )
-        return load.load_inventory_file(path)
-    return load.load_piped_inventory(_read_standard_input())
+    path = Path(source).expanduser()
+    if source != STDIN and not from_option and not path.exists():
+        raise BadInventory(
+            f"{path}: no such inventory",
+            hint=f"{INVENTORY_ENV_VAR} in the environment names it: correct it, "
+            f"or `unset {INVENTORY_ENV_VAR}`",
+        )
+    if source != STDIN and recalls:
+        return recall_inventory_file(path)
+    # Imported late: most runs need not wait for pydantic and the schema.
+    from overweave.inventory import load
+
+    if source == STDIN:
+        return load.load_piped_inventory(_read_standard_input())
+    return load.load_inventory_file(path)
 
 
 def _load_vagrant_fleet(file: str, names: Sequence[str]) -> Fleet:
