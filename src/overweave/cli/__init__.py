@@ -20,6 +20,6 @@ cache_bytecode()
 
 # A command starts by importing hundreds of modules, which all stay. At its usual pace, the collector of
 # garbage walks through them again and again.
-gc.set_threshold(50_000, 10, 10)
+gc.set_threshold(200_000, 10, 10)
 # And once more when Python ends, only to free memory that the system is about to take back.
 atexit.register(gc.freeze)

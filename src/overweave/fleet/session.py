@@ -25,13 +25,13 @@ from overweave.core.waiting import SystemClock
 from overweave.remote.audit import Audit, NullAudit, Run
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.host import HostFacts
 from overweave.remote.host_lock import FleetLock
 from overweave.remote.lock import ReaderTurns, hold_fleet_lock
 from overweave.remote.ssh.host import SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
 
 if TYPE_CHECKING:
+    from overweave.remote.facts.host import HostFacts
     from overweave.remote.steps import Plan
 
 K = TypeVar("K")

@@ -24,9 +24,9 @@ from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.docker.engine_needs import thorough_question
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.host import HostFacts
 
 if TYPE_CHECKING:
+    from overweave.remote.facts.host import HostFacts
     from overweave.remote.steps import Plan
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import KW_ONLY, field, replace
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.addresses import Book, merge_books
 from overweave.agent.model.placement import Placement
@@ -12,17 +13,21 @@ from overweave.agent.model.record_format import make_empty_record
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.remote.facts.between.path_mtu import Bottleneck
-from overweave.remote.facts.between.paths import PairFacts
 from overweave.remote.facts.swarm.nodes import REACHABLE, Node, SwarmFacts
-from overweave.remote.gossip.islands import GossipView
-from overweave.remote.packages import DockerOffer
 
 from .base.parts import FactsWithParts
 from .docker.engine import Engine
-from .host import HostFacts
 from .installed.projects import merge_placements
-from .machine import Machine
+
+if TYPE_CHECKING:
+    # Each session has facts, but many gather none.
+    from overweave.remote.facts.between.path_mtu import Bottleneck
+    from overweave.remote.facts.between.paths import PairFacts
+    from overweave.remote.gossip.islands import GossipView
+    from overweave.remote.packages import DockerOffer
+
+    from .host import HostFacts
+    from .machine import Machine
 
 
 @frozen
