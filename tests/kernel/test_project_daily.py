@@ -9,14 +9,14 @@ from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.checkout import write_project
 from tests.kernel.test_project_data import Shop
 
-from overweave.cli.report.projects import list_rows
+from overweave.cli.report.containers import list_rows
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import OverweaveError
 from overweave.projects.daily.checkout import warn_of_differences
 from overweave.projects.daily.console import run_one_off
 from overweave.projects.daily.control import plan_start
 from overweave.projects.daily.down import plan_down
-from overweave.projects.daily.one_offs import prepare_one_off, survey_one_offs
+from overweave.projects.daily.one_offs import prepare_one_off
 from overweave.projects.survey.facts import survey_fleet
 
 pytestmark = pytest.mark.kernel
@@ -241,9 +241,9 @@ def test_one_off_container_is_listed_and_goes_down(shop):
     deploy_worker(shop)
     one_off = replace(shop.find(shop.c, "worker"), id="f" * 64, is_one_off=True)
     shop.c.engine.containers += [one_off, other := replace(one_off, id="e" * 64, project="other")]
-    session, project, states = survey(shop, [])
-    one_offs = survey_one_offs(session, {project: states})
-    assert [row.name for row in list_rows({project: states}, one_offs) if row.is_one_off] == [one_off.name]
-    stages = plan_down(project, states, volumes=False, one_offs=one_offs)
+    _, project, states = survey(shop, [])
+    rows = list_rows({project: states}, with_one_offs=True)
+    assert [row.name for row in rows if row.is_one_off] == [one_off.name]
+    stages = plan_down(project, states, volumes=False)
     tool.run_steps(shop.hosts, [step for stage in stages for step in stage.steps])
     assert shop.c.engine.containers == [other]

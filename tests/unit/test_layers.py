@@ -35,8 +35,8 @@ CHECKS_ORDER = (
     "probing preflight status gather gather_details traffic_stops doctor proof validate check watch"
 )
 PROJECT_PROGRAM_ORDER = """
-    base containers files images data addresses comparison readiness health visits holds releases
-    inspection services one_offs adoption leaving main
+    base containers files images data addresses comparison readiness health visits holds releases survey
+    inspection services one_offs adoption leaving views main
 """
 PROJECTS_ORDER = """
     backups survey reading shipping addresses steps releases images data hosts visits adoption planning

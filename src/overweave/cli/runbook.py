@@ -40,7 +40,8 @@ if TYPE_CHECKING:
     from .commands.networks import apply_networks, networks
     from .commands.preflight import preflight
     from .commands.projects import data, down, ps
-    from .commands.releases import releases, rollback
+    from .commands.releases import releases
+    from .commands.rollback import rollback
     from .commands.service_control import restart, start, stop
     from .commands.services import prove_services
     from .commands.status import audit, status, wait_for_engines

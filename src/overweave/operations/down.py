@@ -16,7 +16,6 @@ from overweave.fleet.session import Session
 from overweave.projects.daily.control import plan_waits_before_stop
 from overweave.projects.daily.down import list_absent_hosts, plan_down
 from overweave.projects.daily.leaving import Leaving, plan_leaving, survey_leaving
-from overweave.projects.daily.one_offs import survey_one_offs
 from overweave.projects.survey.facts import States, find_placement
 from overweave.remote.steps import Plan, Stage, make_plan
 
@@ -128,7 +127,6 @@ def _plan_removal(
 ) -> Plan:
     own = {**projects, **{leaving.name: leaving.own_states for leaving in leavings}}
     by_hand = {leaving.name for leaving in leavings if leaving.is_run_by_hand}
-    one_offs = survey_one_offs(session, projects)
     stages: list[Stage] = []
     for name, states in own.items():
         if not (placement := find_placement(states))["is_down"]:
@@ -137,7 +135,7 @@ def _plan_removal(
             name,
             states,
             volumes=removal.volumes,
-            one_offs=None if name in by_hand else one_offs,
+            with_one_offs=name not in by_hand,
             has_all_hosts=not session.not_asked,
         )
     return make_plan(*stages, *(stage for leaving in leavings for stage in plan_leaving(leaving)))

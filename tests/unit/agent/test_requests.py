@@ -19,6 +19,7 @@ from tests.unit.test_layers import walk_run_time_code
 import overweave
 from overweave.agent.check.survey import YOUNG_SECONDS
 from overweave.agent.project import main as project_program
+from overweave.agent.project.views import VIEWS
 from overweave.checks.probing.answers import build_answer_decoder
 from overweave.checks.probing.check_probes import MAX_RETRY_SECONDS
 from overweave.remote.agent import AGENT_PACKAGE, find_program_module
@@ -108,6 +109,10 @@ def test_requests_for_projects_are_listed_once_under_distinct_names():
     names = [request.__name__ for request in PROJECT_REQUESTS]
     assert [name for name in names if names.count(name) > 1] == []
     assert set(project_program.INSPECTING) <= set(PROJECT_REQUESTS)
+
+
+def test_small_program_serves_only_requests_that_need_no_lock():
+    assert set(VIEWS) <= set(project_program.UNLOCKED) - set(project_program.INSPECTING)
 
 
 @pytest.mark.parametrize("program", HANDLERS)

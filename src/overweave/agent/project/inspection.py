@@ -13,21 +13,17 @@ from overweave.agent.model.addresses import AddressSurvey
 from overweave.agent.model.drain_mark import Drain
 from overweave.agent.model.host_health import HostHealth
 from overweave.agent.model.mount_paths import locate_mount
-from overweave.agent.model.needs import HostImage, Inputs, Needs, Ports
+from overweave.agent.model.needs import Inputs, Needs, Ports
 from overweave.agent.model.placement import ProjectRecord
 from overweave.agent.model.reliance import Reliance
-from overweave.agent.model.service_container import ServiceContainer
 from overweave.agent.model.visits import VisitOrder
-from overweave.agent.project.addresses.requests import list_addressed_projects, survey_addresses
+from overweave.agent.project.addresses.requests import survey_addresses
 from overweave.agent.project.base.host_project import ENVIRONMENT, HostProject
 from overweave.agent.project.base.records import read_drain
 from overweave.agent.project.base.state import (
-    describe_container,
     get_label,
     get_name,
-    is_of_service,
     list_entries,
-    read_records,
 )
 from overweave.agent.project.comparison.recording import compare_project, complete_shapes
 from overweave.agent.project.containers.evidence import read_last_words
@@ -43,28 +39,17 @@ from overweave.agent.project.data.contents import DataReport
 from overweave.agent.project.data.reports import WantedData, inspect_all_data, observe_own_data
 from overweave.agent.project.health.fillers import name_filling_volume
 from overweave.agent.project.health.observer import HealthObserver
-from overweave.agent.project.images.identity import inspect_container_image, inspect_image
+from overweave.agent.project.images.identity import inspect_image
 from overweave.agent.project.visits.requests import visit_sites
 from overweave.agent.runtime.client_settings import read_proxy_exemptions
+
+from .survey import Survey, describe_containers, describe_projects, inspect_used_images
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 DISK_SECONDS = 10
 MAX_LOGS, LOG_LINES = 20, 5
-
-
-class Survey(TypedDict):
-    """All projects on a host. ``damage`` says why a project's record can't be read, and ``containers`` have
-    the fields of a `ServiceContainer`. The ``addressed`` ones may still have translations or holders.
-    ``health`` has the fields of a `HostHealth`."""
-
-    records: dict[str, ProjectRecord]
-    damage: dict[str, str]
-    containers: Sequence[Sequence[Any]]
-    drain: Drain | None
-    addressed: list[str]
-    health: Sequence[Any]
 
 
 class NeedsReport(TypedDict):
@@ -100,23 +85,13 @@ class ProjectReport(NeedsReport):
     reliance: Reliance
 
 
-def survey_projects(
-    project: HostProject, with_health: bool = False, order: VisitOrder | None = None
-) -> Survey:
-    """Return the records and the containers of all projects, and on request how they are doing. That includes
-    the visits of an ``order``."""
-    records, damage = read_records()
+def survey_health(project: HostProject, with_health: bool, order: VisitOrder | None) -> Survey:
+    """Return what `survey_projects` does, with how the projects are doing, and the visits of an ``order``."""
     entries = project.engine.get("/containers/json?all=1")
-    containers = _describe_containers(project, [entry for entry in entries if is_of_service(entry)])
-    health = _observe_health(project, records, entries) if with_health else HostHealth()
-    return Survey(
-        records=records,
-        damage=damage,
-        containers=containers,
-        drain=read_drain(project),
-        addressed=list_addressed_projects(entries),
-        health=health if order is None else health._replace(visits=visit_sites(project, order)),
-    )
+    survey = describe_projects(project, entries)
+    health = _observe_health(project, survey["records"], entries) if with_health else HostHealth()
+    survey["health"] = health if order is None else health._replace(visits=visit_sites(project, order))
+    return survey
 
 
 def _observe_health(
@@ -133,20 +108,6 @@ def _observe_health(
         containers=[c._replace(log=logs.get(c.id, "")) for c in health.containers],
         disks=[disk._replace(filler=name_filling_volume(disk)) for disk in health.disks],
     )
-
-
-def _describe_containers(project: HostProject, entries: list[Any]) -> list[ServiceContainer]:
-    images = _inspect_used_images(project, entries)
-    return [
-        describe_container(project.engine, entry)._replace(image_content=images[entry["ImageID"]].content)
-        for entry in entries
-    ]
-
-
-def _inspect_used_images(project: HostProject, entries: list[Any]) -> dict[str, HostImage]:
-    """Return the containers' images, by the IDs that the containers have for them."""
-    users = {entry["ImageID"]: entry for entry in entries}
-    return {key: inspect_container_image(project, entry) for key, entry in users.items()}
 
 
 def inspect_project(
@@ -177,11 +138,11 @@ def inspect_project(
     images = [*images, *(tag for _, tag in record["kept_images"].values())]
     return {
         "record": record,
-        "containers": _describe_containers(project, entries),
+        "containers": describe_containers(project, entries),
         "data": states,
         "images": {
             **{image: inspect_image(project, image) for image in {*images}},
-            **_inspect_used_images(project, entries),
+            **inspect_used_images(project, entries),
         },
         "inputs": {name: digest_inputs(project, **arguments) for name, arguments in inputs.items()},
         "named_images": {get_label(entry, "service"): _read_image_name(project, entry) for entry in entries},

@@ -1,12 +1,8 @@
-"""Carries out requests on projects. Each is the name of a function, the project's name, and arguments.
-
-Arguments and answers travel as JSON, so a tuple arrives as a list, and a named one without its names.
-"""
+"""Carries out requests on projects, and lists them by the locks that they need."""
 
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import select
 import threading
@@ -25,7 +21,7 @@ from overweave.agent.project.adoption.requests import (
     read_host_files,
     save_adopted_files,
 )
-from overweave.agent.project.base.frames import ANSWER, FAILED, Failure, read_frame, send_frame
+from overweave.agent.project.base.answering import answer_requests
 from overweave.agent.project.base.host_project import (
     HostProject,
     RememberingEngine,
@@ -73,7 +69,6 @@ from overweave.agent.project.leaving.removal import forget_project, remove_own_f
 from overweave.agent.project.one_offs.lent_tags import keep_images, return_tags
 from overweave.agent.project.one_offs.requests import (
     find_release_image,
-    list_one_offs,
     remove_one_offs,
     run_service,
 )
@@ -108,16 +103,17 @@ from overweave.agent.project.services.restore import restore_backup
 from overweave.agent.project.visits.requests import list_logging, read_logs, visit_sites
 from overweave.agent.project.visits.starting import survey_starts
 
-from .inspection import inspect_project, survey_projects
+from .inspection import inspect_project, survey_health
+from .survey import survey_projects
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 READING: tuple[Any, ...] = (
     survey_addresses,
-    list_one_offs,
     find_release_image,
     survey_projects,
+    survey_health,
     await_members,
     describe_readiness,
     list_failing_containers,
@@ -264,29 +260,21 @@ def _end_with_tool() -> Iterator[None]:
         os.close(ended)
 
 
+@contextlib.contextmanager
+def _open_project(request: Any, name: str) -> Iterator[HostProject]:
+    """Yield the project for a request, with the folder and the lock that this needs."""
+    if request in WRITING:
+        create_root()
+    with contextlib.ExitStack() as stack:
+        if request in INSPECTING:
+            stack.enter_context(_end_with_tool())
+        if request not in UNLOCKED:
+            stack.enter_context(lock_records())
+        project = HostProject(name, RememberingEngine() if request in INSPECTING else None)
+        if request in WRITING:
+            replace_links(project)
+        yield project
+
+
 def main(token: str) -> None:
-    """Serve requests until one fails, which may leave input unread, or takes over the input."""
-    os.umask(0o022)
-    functions = {function.__name__: function for function in (*UNLOCKED, *WAITING, *WRITING)}
-    kind, function = ANSWER, None
-    with contextlib.suppress(EOFError, BrokenPipeError):
-        while kind == ANSWER and function not in (attach_docker, run_service):
-            request, name, values, keywords = json.loads(read_frame()[1])
-            function = functions[request]
-            try:
-                if function in WRITING:
-                    create_root()
-                with contextlib.ExitStack() as stack:
-                    if function in INSPECTING:
-                        stack.enter_context(_end_with_tool())
-                    if function not in UNLOCKED:
-                        stack.enter_context(lock_records())
-                    project = HostProject(name, RememberingEngine() if function in INSPECTING else None)
-                    if function in WRITING:
-                        replace_links(project)
-                    value = function(project, *values, **keywords)
-            except Exception as e:
-                kind, value = FAILED, e.args if isinstance(e, Failure) else [f"{request} failed: {e}"]
-            send_frame(kind, value)
-    # A thread may be reading the input, and Python would abort at its end.
-    os._exit(0)
+    answer_requests((*UNLOCKED, *WAITING, *WRITING), (attach_docker, run_service), _open_project)

@@ -23,15 +23,15 @@ from overweave.cli.execution.running_projects import (
     find_projects,
     list_service_rows,
     read_variable_options,
+    start_view,
     warn_of_silent_hosts,
 )
 from overweave.cli.execution.sections import Section
-from overweave.cli.report.projects import format_log_lines, list_rows, render_rows
+from overweave.cli.report.containers import format_log_lines, list_rows, render_rows
 from overweave.cli.report.serialise import build_json_report
 from overweave.core.errors import OverweaveError, UsageError
 from overweave.core.grouping import group_by_key
 from overweave.projects.daily.console import run_in_container, stream_logs
-from overweave.projects.daily.one_offs import survey_one_offs
 
 
 @cluster_task(
@@ -57,9 +57,9 @@ def ps(
 
     Example: overweave ps
     """
-    with start_run(c, options, skip_unreachable=True) as run:
-        projects = find_projects(run, Selection(compose, project, env_file), service or (), with_health=True)
-        listed = list_rows(projects, survey_one_offs(run.session, projects))
+    with start_view(c, options) as run:
+        projects = find_projects(run, Selection(compose, project, env_file), service or (), with_vitals=True)
+        listed = list_rows(projects, with_one_offs=True)
         rows = [row for row in listed if not service or row.service in service]
         run.show(render_rows(rows), build_json_report("ps", containers=[row._asdict() for row in rows]))
 
@@ -104,7 +104,7 @@ def logs(
         *["--timestamps"] * timestamps,
         "--",
     ]
-    with start_run(c, options, skip_unreachable=True) as run, end_with_reader():
+    with start_view(c, options) as run, end_with_reader():
         session, rows = (
             run.session,
             list_rows(find_projects(run, Selection(compose, project, env_file), service or ())),
@@ -180,7 +180,7 @@ def exec_(
     """
     if not (command := shlex.split(c.remainder)):
         raise UsageError("no command is given", hint=f"as in `overweave exec {shlex.quote(service)} -- sh`")
-    with start_run(c, options, skip_unreachable=True) as run, end_with_reader():
+    with start_view(c, options) as run, end_with_reader():
         rows = list_service_rows(run, Selection(compose, project, env_file), service, on)
         row = choose_container([row for row in rows if row.state == "running"], index, service, on)
         run.progress(row.host, f"in {row.name}")

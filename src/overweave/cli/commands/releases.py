@@ -1,29 +1,14 @@
-"""The tasks that list a project's releases, and return to one."""
+"""The task that lists a project's releases."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from overweave.cli.execution.changes import (
-    CHANGE_OPTIONS,
-    INSTRUCTION_HELP,
-    INSTRUCTIONS,
-    perform_change,
-    report_outcome,
-    survey_releases,
-)
 from overweave.cli.execution.executor import FleetContext, cluster_task
-from overweave.cli.execution.options import READING, Options, exit_unless
+from overweave.cli.execution.options import READING, Options
 from overweave.cli.execution.projects import PROJECT_HELP, Selection
-from overweave.cli.execution.runner import TaskRun, start_run
-from overweave.cli.execution.running_projects import SERVICE_HELP, find_projects
+from overweave.cli.execution.running_projects import find_projects, start_view
 from overweave.cli.execution.sections import Section
-from overweave.cli.report.projects import list_rows
 from overweave.cli.report.releases import releases_to_json, render_releases
 from overweave.cli.report.serialise import build_json_report
-from overweave.core.errors import UsageError
-from overweave.projects.change.kinds import for_rollback
-from overweave.projects.change.model import Instructions
 from overweave.projects.releases.history import find_history
 from overweave.projects.releases.usability import find_unusable_releases
 
@@ -44,69 +29,9 @@ def releases(
 
     Example: overweave releases
     """
-    with start_run(c, options, skip_unreachable=True) as run:
+    with start_view(c, options) as run:
         projects = find_projects(run, Selection(compose, project, env_file))
         histories = {name: find_history(states) for name, states in projects.items()}
         unusable = {name: find_unusable_releases(run.session, name, projects[name]) for name in projects}
         report = build_json_report("releases", projects=releases_to_json(histories, unusable))
         run.show(render_releases(histories, unusable), report)
-
-
-@cluster_task(
-    section=Section.PROJECTS,
-    featured=5,
-    groups=["instructions"],
-    iterable=["compose", "env_file", "service"],
-    help=PROJECT_HELP
-    | SERVICE_HELP
-    | INSTRUCTION_HELP
-    | {
-        "to": "the number of a release, as `releases` lists it (default: the one that ran before); "
-        "it may also follow the task without the option",
-        "keep_settings": "take back only the images; variables, secrets and files stay as they run now",
-    },
-)
-def rollback(
-    c: FleetContext,
-    options: Options = CHANGE_OPTIONS,
-    compose: list[str] | None = None,
-    project: str = "",
-    env_file: list[str] | None = None,
-    service: list[str] | None = None,
-    to: int = 0,
-    keep_settings: bool = False,
-    instructions: Instructions = INSTRUCTIONS,
-) -> None:
-    """
-    Return a project to the release that ran before.
-
-    Takes all services, or those that you name. Replaces the containers as `up` does, from the files and
-    images that the hosts have kept, so with --project it needs no files. After an update that is half done,
-    it returns to the last whole release. It undoes no migration.
-
-    Example: overweave rollback web
-    """
-    with start_run(c, options) as run:
-        selection = Selection(compose, project, env_file)
-        named, to = _take_release_number(run, selection, service or (), to)
-        survey = survey_releases(run, find_projects(run, selection, named), selection)
-        change = for_rollback(survey, named, to, instructions, keeps_settings=keep_settings)
-        if not (outcome := perform_change(run, change)):
-            return
-        run.progress("", change.result)
-        report_outcome(run, outcome, "rollback", release=change.release)
-    exit_unless(outcome.applied.result.is_healthy)
-
-
-def _take_release_number(
-    run: TaskRun, selection: Selection, words: Sequence[str], to: int
-) -> tuple[list[str], int]:
-    """Return the services among the words, and the release: a number that is no service's name, or ``to``."""
-    if numbers := {word for word in words if word.isdecimal()}:
-        numbers -= {row.service for row in list_rows(find_projects(run, selection))}
-    if len(wanted := {*map(int, numbers), *filter(None, [to])}) > 1 or 0 in wanted:
-        raise UsageError(
-            f"rollback takes one release, counted from 1, and got {' and '.join(map(str, sorted(wanted)))}",
-            hint="`overweave releases` lists them",
-        )
-    return [word for word in words if word not in numbers], max(wanted, default=0)

@@ -11,10 +11,12 @@ from collections.abc import Collection, Iterator, Sequence
 
 from invoke.exceptions import Exit
 
+from overweave.cli.execution.executor import FleetContext
 from overweave.cli.execution.fleet import find_host
+from overweave.cli.execution.options import Options
 from overweave.cli.execution.projects import Selection, choose_sources, describe_separate_projects
-from overweave.cli.execution.runner import TaskRun
-from overweave.cli.report.projects import Row, list_rows
+from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.report.containers import Row, list_rows
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
 from overweave.core.model import Fleet
@@ -22,6 +24,7 @@ from overweave.core.wording import join_first_items
 from overweave.inventory.compose.read import list_service_names, read_project_name
 from overweave.projects.releases.moves import list_present_hosts
 from overweave.projects.survey.facts import States, is_deployed, require_readable, survey_fleet
+from overweave.projects.survey.remote import start_programs
 
 COMMAND_HELP = {
     "on": "the host, if the service runs on several (default: the first)",
@@ -37,21 +40,31 @@ class NotOnHosts(UsageError):
     """The hosts lack the project or the service that a command names."""
 
 
+@contextlib.contextmanager
+def start_view(c: FleetContext, options: Options) -> Iterator[TaskRun]:
+    """Do what `start_run` does, for a task that needs only the hosts' small program, and only the hosts that
+    answer."""
+    with start_run(c, options, skip_unreachable=True) as run:
+        start_programs(run.session, is_small=True)
+        yield run
+
+
 def find_projects(
     run: TaskRun,
     selection: Selection,
     services: Sequence[str] = (),
     *,
     guesses: bool = True,
-    with_health: bool = False,
+    with_vitals: bool = False,
 ) -> dict[str, States]:
     """Return the command's projects on the hosts. If it has none and ``guesses``, take all that `up`
     started."""
     session, name = run.session, selection.name
+    start_programs(session)
     names = selection.list_names(session.fleet)
     if line := describe_separate_projects(session.fleet, selection, reads_files=False):
         run.progress("", line)
-    found, errors = survey_fleet(session, with_health=with_health)
+    found, errors = survey_fleet(session, with_vitals=with_vitals)
     if len(errors) == len(session.hosts) or (errors and session.not_asked is None):
         raise FleetError(list(errors.values()))
     if session.not_asked is not None:

@@ -10,15 +10,16 @@ import termios
 import threading
 import tty
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from overweave.agent.project.base.frames import ANSWER, CHUNK_BYTES, DATA, END, NEED, RESIZE
 from overweave.agent.project.containers.console import attach_docker
-from overweave.agent.project.one_offs.requests import run_service
 from overweave.core.errors import OverweaveError
 from overweave.fleet.session import Session
 from overweave.projects.survey.remote import RemoteProject, Request
 
-from .one_offs import OneOff
+if TYPE_CHECKING:
+    from .one_offs import OneOff
 
 
 def stream_logs(
@@ -66,6 +67,9 @@ def run_one_off(
     terminal: bool,
 ) -> int:
     """Run `docker compose run` with this program's input and output, and return its exit code."""
+    # Imported late: `exec` and `logs` don't need it.
+    from overweave.agent.project.one_offs.requests import run_service
+
     size = list(os.get_terminal_size()) if terminal else None
     with RemoteProject(one_off.project).open(
         session,

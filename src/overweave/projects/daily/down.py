@@ -16,8 +16,6 @@ from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
 from overweave.remote.steps.context import StepContext
 
-from .one_offs import OneOffs
-
 
 @frozen
 class RemoveOneOffs(ServiceStep):
@@ -45,7 +43,7 @@ def require_all_hosts(name: str, states: States, option: str) -> None:
 
 
 def plan_down(
-    name: str, states: States, *, volumes: bool, one_offs: OneOffs | None = None, has_all_hosts: bool = True
+    name: str, states: States, *, volumes: bool, with_one_offs: bool = True, has_all_hosts: bool = True
 ) -> Iterator[Stage]:
     """Yield the stages that remove a project's containers, in the reverse order of their start."""
     project, placement, why = RemoteProject(name), find_placement(states), f"{name} goes down"
@@ -68,8 +66,8 @@ def plan_down(
             ),
         )
     removals = []
-    for host, listed in (one_offs or {}).items():
-        if own := [container for container in listed if container.project == name]:
+    for host, state in states.items():
+        if with_one_offs and (own := state.one_offs):
             running = tuple(container.name for container in own if container.is_running)
             removals.append(RemoveOneOffs(host, why, project, sorted({c.service for c in own}), running))
     yield Stage("one-off containers", tuple(removals))

@@ -1,14 +1,13 @@
-"""Chooses the host and the image for `run`, and finds the containers that it has started."""
+"""Chooses the host and the image for `run`."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from shlex import quote
 from typing import NamedTuple
 
-from overweave.agent.model.service_container import ServiceContainer
 from overweave.agent.project.files.staged_files import Staging
-from overweave.agent.project.one_offs.requests import find_release_image, list_one_offs
+from overweave.agent.project.one_offs.requests import find_release_image
 from overweave.core.errors import Refused
 from overweave.fleet.session import Session
 from overweave.projects.reading.local_files import LocalFile
@@ -18,12 +17,8 @@ from overweave.projects.releases.moves import list_present_hosts
 from overweave.projects.releases.running import require_taken_over
 from overweave.projects.survey.facts import States, find_placement, is_deployed
 from overweave.projects.survey.remote import RemoteProject
-from overweave.remote.facts.base.parsing import translate_parse_errors
 
 from .data_guard import require_valid_data
-
-OneOffs = Mapping[str, Sequence[ServiceContainer]]
-"""The one-off containers on each host."""
 
 
 class OneOff(NamedTuple):
@@ -54,17 +49,6 @@ def prepare_one_off(session: Session, project: str, states: States, service: str
     host = next((host for host in hosts if states[host].list_containers(service)), hosts[0])
     require_valid_data(session, project, states, {service: [host]})
     return OneOff(project, service, host, _find_image(session, project, states, service, host))
-
-
-def survey_one_offs(session: Session, projects: Mapping[str, States]) -> OneOffs:
-    """Return the one-off containers of these projects."""
-
-    def ask_host(host: str) -> list[ServiceContainer]:
-        rows = RemoteProject("").call(session, host, list_one_offs)
-        with translate_parse_errors("its list of containers can't be read", host=host):
-            return [found for row in rows if (found := ServiceContainer(*row)).project in projects]
-
-    return session.each(next(iter(projects.values()), ()), ask_host).all()
 
 
 def _find_image(session: Session, project: str, states: States, service: str, host: str) -> str:

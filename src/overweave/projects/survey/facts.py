@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field
-from typing import Any, NamedTuple
+from dataclasses import field, replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.model.addresses import AddressSurvey, make_empty_survey
 from overweave.agent.model.comparison import Difference
@@ -18,8 +19,7 @@ from overweave.agent.model.reliance import Reliance, make_empty_reliance
 from overweave.agent.model.service_container import ServiceContainer
 from overweave.agent.model.visits import VisitOrder
 from overweave.agent.project.base.records import read_drain
-from overweave.agent.project.data.contents import DataReport
-from overweave.agent.project.inspection import ProjectReport, survey_projects
+from overweave.agent.project.survey import survey_projects
 from overweave.core.errors import OverweaveError, Refused
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -27,9 +27,13 @@ from overweave.core.printable import to_safe_line
 from overweave.fleet.session import Session
 from overweave.remote.facts.base.parsing import translate_parse_errors
 from overweave.remote.facts.installed.projects import merge_placements
-from overweave.remote.steps.context import StepContext
 
 from .remote import RemoteProject
+
+if TYPE_CHECKING:
+    from overweave.agent.project.data.contents import DataReport
+    from overweave.agent.project.inspection import ProjectReport
+    from overweave.remote.steps.context import StepContext
 
 
 class User(NamedTuple):
@@ -88,6 +92,7 @@ class HostState:
     """One project on one host. Only `up` gathers the fields after ``drain``.
 
     - ``damage``: why the host's record can't be read. ``record`` is then empty.
+    - ``one_offs``: the containers of `run`. Only `survey_host` finds them.
     - ``has_addresses``: it may still have translations or holders here.
     - ``health``: that of all projects on the host, if the survey has asked for it.
     - ``silent``: the members without a health check that should listen and don't, after `revise_health`.
@@ -110,6 +115,7 @@ class HostState:
     containers: tuple[ServiceContainer, ...] = ()
     data: Mapping[str, DataState] = field(default_factory=dict)
     damage: str = ""
+    one_offs: tuple[ServiceContainer, ...] = ()
     has_addresses: bool = False
     health: HostHealth = field(default_factory=HostHealth, repr=False)
     silent: Sequence[str] = ()
@@ -194,20 +200,37 @@ class HostProjects(dict[str, HostState]):
 
     drain: Drain | None = None
     health = HostHealth()
+    one_offs: Sequence[ServiceContainer] = ()
 
     def get_state(self, project: str) -> HostState:
-        return self.get(project) or HostState(health=self.health, drain=self.drain)
+        one_offs = tuple(container for container in self.one_offs if container.project == project)
+        return replace(
+            self.get(project) or HostState(health=self.health, drain=self.drain), one_offs=one_offs
+        )
 
 
 def survey_host(
-    run: Session | StepContext, host: str, *, with_health: bool = False, visits: VisitOrder | None = None
+    run: Session | StepContext,
+    host: str,
+    *,
+    with_vitals: bool = False,
+    with_health: bool = False,
+    visits: VisitOrder | None = None,
 ) -> HostProjects:
-    """Return a host's projects, also those that were started by hand, and those with a damaged record."""
-    survey = RemoteProject("").call(run, host, survey_projects, with_health, visits)
+    """Return a host's projects, also those that were started by hand, and those with a damaged record.
+    ``with_vitals`` asks only for the containers' part of the health."""
+    if with_health or visits is not None:
+        # Imported late: most tasks need neither.
+        from overweave.agent.project.inspection import survey_health
+
+        survey = RemoteProject("").call(run, host, survey_health, with_health, visits)
+    else:
+        survey = RemoteProject("").call(run, host, survey_projects, with_vitals)
     projects = HostProjects()
     with translate_parse_errors("its list of projects can't be read", host=host):
         records, damage, projects.drain = survey["records"], survey["damage"], survey["drain"]
         projects.health = HostHealth.decode(survey["health"])
+        projects.one_offs = [ServiceContainer(*row) for row in survey["one_offs"]]
         found = (ServiceContainer(*row) for row in survey["containers"])
         containers = group_by_key((container.project, container) for container in found)
         for name in (*records, *damage, *containers):
@@ -239,12 +262,15 @@ def require_readable(project: str, states: States) -> None:
 
 
 def survey_fleet(
-    session: Session, *, with_health: bool = False, visits: VisitOrder | None = None
+    session: Session,
+    *,
+    with_vitals: bool = False,
+    with_health: bool = False,
+    visits: VisitOrder | None = None,
 ) -> tuple[dict[str, States], Mapping[str, OverweaveError]]:
     """Return each project on the hosts that answer, and the errors of the others."""
-    outcome = session.each(
-        session.fleet.names, lambda host: survey_host(session, host, with_health=with_health, visits=visits)
-    )
+    survey = partial(survey_host, session, with_vitals=with_vitals, with_health=with_health, visits=visits)
+    outcome = session.each(session.fleet.names, survey)
     return group_by_project(outcome.values), outcome.errors
 
 

@@ -25,6 +25,7 @@ from overweave.agent.project.base.frames import (
     encode_frame,
 )
 from overweave.agent.project.base.host_project import HostProject
+from overweave.agent.project.views import VIEWS
 from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, Refused, WriteInDryRun
 from overweave.core.frozen import frozen
 from overweave.core.parallel import start_in_background
@@ -32,7 +33,9 @@ from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Activity, CallRecord, Stream, Writer
 from overweave.fleet.session import Session
 from overweave.remote.agent import NO_PYTHON, start_program_stream
-from overweave.remote.steps.context import StepContext
+
+if TYPE_CHECKING:
+    from overweave.remote.steps.context import StepContext
 
 P = ParamSpec("P")
 Answer = TypeVar("Answer")
@@ -41,11 +44,13 @@ MAX_FRAME_BYTES = 64 << 20
 PROGRESS_SECONDS = 2
 _IDLE_PROGRAMS: WeakKeyDictionary[Writer, list[Stream]] = WeakKeyDictionary()
 """They end with their connection. Starting one takes 0.2 s."""
+_IDLE_VIEWERS: WeakKeyDictionary[Writer, list[Stream]] = WeakKeyDictionary()
+"""The small programs, of the connections on which `start_programs` has started one."""
 _STARTING: WeakKeyDictionary[Writer, Callable[[], Stream]] = WeakKeyDictionary()
 
 
-def _start_program(run: Session | StepContext, writer: Writer) -> Stream:
-    stream = start_program_stream(writer, "project", "-", (), seconds=0)
+def _start_program(run: Session | StepContext, writer: Writer, name: str) -> Stream:
+    stream = start_program_stream(writer, name, "-", (), seconds=0)
     run.cancel.add_cancel_callback(partial(_end_program, stream))
     return stream
 
@@ -55,12 +60,14 @@ def _end_program(stream: Stream) -> None:
         stream.close()
 
 
-def start_programs(session: Session) -> None:
-    """Start the hosts' programs in the background, for the requests that follow."""
+def start_programs(session: Session, *, is_small: bool = False) -> None:
+    """Start the hosts' programs in the background, for the requests that follow. One that ``is_small`` serves
+    only the `VIEWS`, and saves time if the task has no other request."""
+    idle, name = (_IDLE_VIEWERS, "views") if is_small else (_IDLE_PROGRAMS, "project")
     for writer in session.hosts.values():
-        if writer not in _IDLE_PROGRAMS:
-            _IDLE_PROGRAMS[writer] = []
-            _STARTING[writer] = start_in_background(partial(_start_program, session, writer))
+        if writer not in _IDLE_PROGRAMS and writer not in _IDLE_VIEWERS:
+            idle[writer] = []
+            _STARTING[writer] = start_in_background(partial(_start_program, session, writer, name))
 
 
 class NoPython(Refused):
@@ -78,6 +85,7 @@ def forget_programs(session: Session) -> None:
     for writer in session.hosts.values():
         _STARTING.pop(writer, None)
         _IDLE_PROGRAMS.pop(writer, None)
+        _IDLE_VIEWERS.pop(writer, None)
 
 
 @frozen
@@ -107,7 +115,7 @@ class RemoteProject:
 
             if request not in ALLOWED_IN_DRY_RUN:
                 raise WriteInDryRun(f"request {request.__name__}", host=host)
-        opened = Request[Answer](self, run, host, request.__name__)
+        opened = Request[Answer](self, run, host, request)
         opened.send(REQUEST, (request.__name__, self.name, values, keywords))
         return contextlib.closing(opened)
 
@@ -159,18 +167,21 @@ class CopyProgress:
 class Request(Generic[Answer]):
     """One running request on a host. One thread may receive while others send."""
 
-    def __init__(self, project: RemoteProject, run: Session | StepContext, host: str, request: str) -> None:
+    def __init__(
+        self, project: RemoteProject, run: Session | StepContext, host: str, request: Callable[..., Answer]
+    ) -> None:
         self._project, self._run, self._host = project, run, host
-        writers: Mapping[str, Writer] = run.hosts if isinstance(run, Session) else run.writers
-        self._idle = _IDLE_PROGRAMS.setdefault(writers[host], [])
-        if starting := _STARTING.pop(writers[host], None):
-            self._idle.append(starting())
+        writer: Writer = (run.hosts if isinstance(run, Session) else run.writers)[host]
+        is_view = request in VIEWS and writer in _IDLE_VIEWERS
+        self._idle = (_IDLE_VIEWERS if is_view else _IDLE_PROGRAMS).setdefault(writer, [])
+        if starting := _STARTING.pop(writer, None):
+            _IDLE_VIEWERS.get(writer, self._idle).append(starting())
         try:
             self._stream = self._idle.pop()
         except IndexError:
-            self._stream = _start_program(run, writers[host])
+            self._stream = _start_program(run, writer, "views" if is_view else "project")
         self._is_answered = self._is_aborted = False
-        run.record(CallRecord(host, f"{request} {project.name}", 0, "requested"))
+        run.record(CallRecord(host, f"{request.__name__} {project.name}", 0, "requested"))
         self._buffer, self._sending = bytearray(), threading.Lock()
         run.cancel.check()
 

@@ -1,4 +1,4 @@
-"""Runs a command in a new container of a service, and lists and removes such containers."""
+"""Runs a command in a new container of a service, and removes such containers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from overweave.agent.model.shared_containers import is_one_off
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import ENVIRONMENT, HostProject, run_program
 from overweave.agent.project.base.overrides import override_services
-from overweave.agent.project.base.state import describe_container, get_label
+from overweave.agent.project.base.state import get_label
 from overweave.agent.project.containers.console import attach_program
 from overweave.agent.project.files.staged_files import Staging, stage_files
 from overweave.agent.project.images.identity import inspect_image
@@ -21,7 +21,7 @@ from overweave.agent.project.images.identity import inspect_image
 from .staged_data import note_written_data
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    pass
 
 REMOVAL_SECONDS = 30
 
@@ -85,11 +85,6 @@ def run_service(
         except BaseException:
             _remove_containers([container])
             raise
-
-
-def list_one_offs(project: HostProject) -> Sequence[Sequence[Any]]:
-    """Return the fields of a `ServiceContainer` for each one-off container of any project."""
-    return [describe_container(project.engine, entry) for entry in _list_entries(project)]
 
 
 def remove_one_offs(project: HostProject) -> None:
