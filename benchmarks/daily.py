@@ -160,7 +160,9 @@ def _start_project(workload: Workload, count: int) -> Iterator[Project]:
     services = _describe_services(workload.fleet.images.probe, count)
     places = dict(zip(services, itertools.cycle(workload.hosts)))
     for host in workload.hosts:
-        own = {name: services[name] | {"depends_on": []} for name in services if places[name] is host}
+        own: dict[str, Any] = {
+            name: services[name] | {"depends_on": []} for name in services if places[name] is host
+        }
         write = f'mkdir -p {TWIN} && printf %s "$0" > {TWIN}/compose.yaml'
         must(host, "sh", "-c", write, _format_compose_file(own))
     with tempfile.TemporaryDirectory() as temporary:

@@ -231,21 +231,23 @@ def data(
 
     Example: overweave data
     """
-    # Imported late: the other tasks don't need it.
-    from overweave.cli.execution import project_data
-
     if discard and not prune:
         raise UsageError("--discard works only with --prune", hint="add --prune")
     if forget_disk:
         if prune:
             raise UsageError("--forget-disk does not go with --prune", hint="run one after the other")
-        project_data.forget_disk(c, options, forget_disk)
+        from overweave.cli.execution.project_data import forget_disk as give_up_disk
+
+        give_up_disk(c, options, forget_disk)
         return
     selection = Selection(compose, project, env_file)
     # Only a removal takes the lock, so that the list also works during a move.
+    options = options if prune else replace(options, names=READING.names)
     with start_run(
-        c, options if prune else replace(options, names=READING.names), skip_unreachable=True
+        c, options, skip_unreachable=True, imports=["overweave.cli.execution.project_data"]
     ) as run:
+        from overweave.cli.execution import project_data
+
         if prune:
             project_data.prune_data(run, selection, service or (), discard or ())
         else:

@@ -7,8 +7,6 @@ from dataclasses import replace
 
 from rich.console import Group
 
-from overweave.backends.cluster_store.facts.cluster import ClusterFacts
-from overweave.backends.cluster_store.gather import gather_for_consul
 from overweave.checks.gather import await_engines, gather_facts
 from overweave.checks.status import summarize
 from overweave.checks.traffic_stops import describe_stops, find_traffic_stops
@@ -29,6 +27,9 @@ from overweave.fleet.session import Session
 from overweave.projects.check.placements import check_placements, drop_accepted
 from overweave.remote.facts.system import audit_log
 
+FACT_MODULES = ("overweave.remote.clients.engine_sdk",)
+"""They load while the hosts connect."""
+
 
 @cluster_task(section=Section.CHECK, featured=2, read_only=True)
 def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
@@ -42,7 +43,7 @@ def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
 
     Example: overweave status -H host1,host2
     """
-    with start_run(c, options, skip_unreachable=True) as run:
+    with start_run(c, options, skip_unreachable=True, imports=FACT_MODULES) as run:
         facts = run.gather(gather_facts)
         state, missing = summarize(facts), run.session.not_asked or UnreachableHosts()
         if missing:
@@ -135,6 +136,10 @@ def consul_ui(c: FleetContext, options: Options = HOSTS, port: int = 0) -> None:
 
     Example: overweave consul-ui -H host1
     """
+    # Imported late: the other tasks may have no store.
+    from overweave.backends.cluster_store.facts.cluster import ClusterFacts
+    from overweave.backends.cluster_store.gather import gather_for_consul
+
     with start_run(c, options, skip_unreachable=True) as run:
         facts, session = run.gather(gather_for_consul), run.session
         host = session.hosts[session.fleet.store_host.name]

@@ -17,6 +17,7 @@ from typing import Any
 from invoke.exceptions import Exit, ParseError
 from invoke.parser.argument import Argument
 from invoke.parser.context import to_flag
+from invoke.parser.parser import Parser
 
 from overweave.cli import cache_bytecode
 from overweave.cli.execution import messages, printed_commands
@@ -81,6 +82,15 @@ class CommandLine(Screens, ConfigurationReader):
         if not (topic is not None or any(self.args[name].value for name in ("help", "list", "complete"))):
             with self._explain_parse_errors():
                 self._pass_leading_options(leading)
+
+    def _make_parser(self) -> Parser:
+        """Return a parser for only the tasks that are typed, unless it is for help. It copies each task."""
+        parser, words = super()._make_parser(), {*self.core.unparsed}
+        asks = any(word.startswith(habits.HELP_FLAGS) for word in words) or self.args.help.value
+        if asks or self.args.complete.value:
+            return parser
+        typed = [task for task in parser.contexts.values() if words & {task.name, *task.aliases}]
+        return Parser(typed, parser.initial)
 
     def _take_leading_options(self, tasks: set[str], plain: set[str]) -> LeadingOptions:
         """Remove Compose's options before the task, and parse the global options again without them. `fab`
