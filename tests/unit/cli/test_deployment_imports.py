@@ -86,7 +86,7 @@ def test_up_plans_without_the_code_of_the_monitor_and_of_repairs():
 
 
 @pytest.mark.parametrize("program", ["overweave", "fab"])
-@pytest.mark.parametrize("task", ["ps", "logs", "exec web -- true", "releases"])
+@pytest.mark.parametrize("task", ["ps", "logs", "exec web -- true", "releases", "cp web:a b"])
 def test_reading_task_loads_neither_planners_nor_the_whole_program(program, task, tmp_path):
     """The second run remembers the inventory. It ends at the connection, and would load little more."""
     (tmp_path / "fabfile.py").write_text("import overweave.cli.fabfile\n")

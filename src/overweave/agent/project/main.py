@@ -30,6 +30,7 @@ from overweave.agent.project.base.host_project import (
 )
 from overweave.agent.project.base.records import mark_host, read_drain, update_record
 from overweave.agent.project.containers.console import attach_docker
+from overweave.agent.project.containers.copying import receive_container_files, send_container_files
 from overweave.agent.project.containers.written_files import survey_written_files
 from overweave.agent.project.data.archives import receive_archive, send_archive
 from overweave.agent.project.data.census import compare_censuses
@@ -84,11 +85,7 @@ from overweave.agent.project.readiness.watching import watch_services
 from overweave.agent.project.releases.kept_files import inspect_releases, receive_snapshot
 from overweave.agent.project.releases.retention import read_history, update_history
 from overweave.agent.project.releases.snapshots import read_snapshot, save_snapshot, send_saved_files
-from overweave.agent.project.services.control import (
-    receive_container_files,
-    send_container_files,
-    start_containers,
-)
+from overweave.agent.project.services.control import start_containers
 from overweave.agent.project.services.hooks import read_stop_hooks
 from overweave.agent.project.services.replacement import settle_updates
 from overweave.agent.project.services.requests import (

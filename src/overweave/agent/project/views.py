@@ -12,11 +12,18 @@ from typing import Any
 from overweave.agent.project.base.answering import answer_requests
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.containers.console import attach_docker
+from overweave.agent.project.containers.copying import receive_container_files, send_container_files
 from overweave.agent.project.releases.kept_files import inspect_releases
 
 from .survey import survey_projects
 
-VIEWS: tuple[Any, ...] = (survey_projects, attach_docker, inspect_releases)
+VIEWS: tuple[Any, ...] = (
+    survey_projects,
+    attach_docker,
+    inspect_releases,
+    send_container_files,
+    receive_container_files,
+)
 
 
 def main(token: str) -> None:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import HOSTS, Options
 from overweave.cli.execution.projects import PROJECT_HELP, Selection
-from overweave.cli.execution.runner import start_run
 from overweave.cli.execution.running_projects import (
     choose_container,
     end_with_reader,
     list_service_rows,
+    start_view,
 )
 from overweave.cli.execution.sections import Section
 from overweave.core.errors import UsageError
@@ -56,7 +56,7 @@ def cp(
             "exactly one path must name a service", hint="as in `overweave cp db:/tmp/dump.sql .`"
         )
     service = sender or receiver
-    with start_run(c, options, skip_unreachable=bool(sender or on)) as task, end_with_reader():
+    with start_view(c, options, skip_unreachable=bool(sender or on)) as task, end_with_reader():
         rows = [
             row
             for row in list_service_rows(task, Selection(compose, project, env_file), service, on)

@@ -41,10 +41,9 @@ class NotOnHosts(UsageError):
 
 
 @contextlib.contextmanager
-def start_view(c: FleetContext, options: Options) -> Iterator[TaskRun]:
-    """Do what `start_run` does, for a task that needs only the hosts' small program, and only the hosts that
-    answer."""
-    with start_run(c, options, skip_unreachable=True) as run:
+def start_view(c: FleetContext, options: Options, *, skip_unreachable: bool = True) -> Iterator[TaskRun]:
+    """Do what `start_run` does, for a task that needs only the hosts' small program."""
+    with start_run(c, options, skip_unreachable=skip_unreachable) as run:
         start_programs(run.session, is_small=True)
         yield run
 

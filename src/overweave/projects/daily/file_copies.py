@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import IO
 
 from overweave.agent.project.base.frames import ANSWER, CHUNK_BYTES
-from overweave.agent.project.services.control import receive_container_files, send_container_files
+from overweave.agent.project.containers.copying import receive_container_files, send_container_files
 from overweave.core.errors import CommandFailed, UsageError
 from overweave.fleet.session import Session
 from overweave.projects.survey.remote import RemoteProject
