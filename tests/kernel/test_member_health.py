@@ -14,7 +14,8 @@ from overweave.cli.execution.options import CHANGING
 from overweave.cli.execution.progress import Progress
 from overweave.cli.execution.runner import TaskRun
 from overweave.core.errors import OverweaveError, Refused
-from overweave.operations.down import Removal, TakeDown
+from overweave.operations.down import TakeDown
+from overweave.operations.down_options import Removal
 from overweave.operations.maintenance import Reboot
 from overweave.operations.questions import make_question
 from overweave.operations.services import StopProjectServices

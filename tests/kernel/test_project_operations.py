@@ -18,7 +18,8 @@ from tests.kernel.test_project_data import Shop
 from tests.unit.operations.promises import Expected, check_promises
 
 from overweave.operations.data import GiveUpDisk, PruneData
-from overweave.operations.down import Removal, TakeDown
+from overweave.operations.down import TakeDown
+from overweave.operations.down_options import Removal
 from overweave.operations.maintenance import RecoverServices
 from overweave.operations.services import StartProjectServices, StopProjectServices
 from overweave.projects.daily.downtime import plan_clean_stops

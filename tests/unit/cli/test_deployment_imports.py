@@ -37,7 +37,7 @@ NOT_FOR_VIEWS = (
     "jinja2",
     "pydantic",
     "overweave.agent.project.inspection",
-    "overweave.operations",
+    "overweave.operations.model",
     "overweave.projects.planning",
     "overweave.remote.facts.host",
     "overweave.remote.steps",

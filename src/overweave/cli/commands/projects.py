@@ -14,7 +14,6 @@ from invoke.exceptions import Exit
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import CHANGING, HOSTS, READING, RESTARTING_NETWORK, Options
 from overweave.cli.execution.projects import PROJECT_HELP, Selection
-from overweave.cli.execution.runner import start_run
 from overweave.cli.execution.running_projects import (
     COMMAND_HELP,
     SERVICE_HELP,
@@ -23,6 +22,7 @@ from overweave.cli.execution.running_projects import (
     find_projects,
     list_service_rows,
     read_variable_options,
+    start_project_run,
     start_view,
     warn_of_silent_hosts,
 )
@@ -31,6 +31,7 @@ from overweave.cli.report.containers import format_log_lines, list_rows, render_
 from overweave.cli.report.serialise import build_json_report
 from overweave.core.errors import OverweaveError, UsageError
 from overweave.core.grouping import group_by_key
+from overweave.operations.down_options import Removal
 from overweave.projects.daily.console import run_in_container, stream_logs
 
 
@@ -243,9 +244,7 @@ def data(
     selection = Selection(compose, project, env_file)
     # Only a removal takes the lock, so that the list also works during a move.
     options = options if prune else replace(options, names=READING.names)
-    with start_run(
-        c, options, skip_unreachable=True, imports=["overweave.cli.execution.project_data"]
-    ) as run:
+    with start_project_run(c, options, "overweave.cli.execution.project_data") as run:
         from overweave.cli.execution import project_data
 
         if prune:
@@ -285,11 +284,9 @@ def down(
 
     Example: overweave down
     """
-    # Imported late: the other tasks change nothing.
-    from overweave.cli.execution.taking_down import take_down
-    from overweave.operations.down import Removal
-
     removal = Removal(volumes, networks, files, data_to)
     removal.validate()
-    with start_run(c, options, skip_unreachable=True) as run:
+    with start_project_run(c, options, "overweave.cli.execution.taking_down") as run:
+        from overweave.cli.execution.taking_down import take_down
+
         take_down(run, Selection(compose, project, env_file), removal)

@@ -8,6 +8,8 @@ import shlex
 import signal
 import sys
 from collections.abc import Collection, Iterator, Sequence
+from contextlib import AbstractContextManager
+from functools import partial
 
 from invoke.exceptions import Exit
 
@@ -40,12 +42,18 @@ class NotOnHosts(UsageError):
     """The hosts lack the project or the service that a command names."""
 
 
-@contextlib.contextmanager
-def start_view(c: FleetContext, options: Options, *, skip_unreachable: bool = True) -> Iterator[TaskRun]:
+def start_project_run(c: FleetContext, options: Options, *imports: str) -> AbstractContextManager[TaskRun]:
+    """Do what `start_run` does, without the hosts that don't answer. The ``imports`` load while the hosts
+    connect, and their programs start while they are locked."""
+    return start_run(c, options, skip_unreachable=True, imports=imports, begin=start_programs)
+
+
+def start_view(
+    c: FleetContext, options: Options, *, skip_unreachable: bool = True
+) -> AbstractContextManager[TaskRun]:
     """Do what `start_run` does, for a task that needs only the hosts' small program."""
-    with start_run(c, options, skip_unreachable=skip_unreachable) as run:
-        start_programs(run.session, is_small=True)
-        yield run
+    begin = partial(start_programs, is_small=True)
+    return start_run(c, options, skip_unreachable=skip_unreachable, begin=begin)
 
 
 def find_projects(

@@ -7,7 +7,7 @@ import getpass
 import os
 import socket
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from importlib import import_module
@@ -66,6 +66,7 @@ def open_session(
     offers_skipping: bool = False,
     among: Fleet | None = None,
     imports: Sequence[str] = (),
+    begin: Callable[[Session], object] = lambda session: None,
     dry_run: bool = False,
     **changes: Any,
 ) -> Iterator[Session]:
@@ -79,6 +80,7 @@ def open_session(
     - ``offers_skipping``: the task has the option --skip-unreachable.
     - ``among``: a fleet to use instead of the command line's.
     - ``imports``: the modules that the task needs next. They load while the hosts are being connected.
+    - ``begin``: starts work in the background as soon as they are, and before they are locked.
     - ``dry_run``: refuse all that would change a host.
     - ``changes``: options that override the inventory's settings, as in `load_fleet`.
     """
@@ -114,6 +116,7 @@ def open_session(
                 is_dry_run=dry_run,
             )
         )
+        begin(opened)
         stack.enter_context(report_unstarted_on_exit(opened.unstarted, progress))
         stack.enter_context(report_unreachable_on_exit(opened))
         run = describe_current_run(task or c.task_name)

@@ -17,7 +17,8 @@ from overweave.cli.report.leaving.text import (
     render_warnings,
 )
 from overweave.cli.report.serialise import build_json_report
-from overweave.operations.down import PlannedDown, Removal, TakeDown
+from overweave.operations.down import PlannedDown, TakeDown
+from overweave.operations.down_options import Removal
 from overweave.operations.model import Proposal
 from overweave.projects.daily.leaving import Leaving
 
