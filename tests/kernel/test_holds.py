@@ -11,7 +11,7 @@ from tests.kernel.project_fleet.sandbox import LOCAL_ROUTES, Sandbox
 from overweave.agent.linux.holds import hold_calls, hold_published, read_holds
 from overweave.agent.linux.translations import write_translations
 from overweave.agent.model.addresses import Target
-from overweave.agent.model.holds import HOLD_SECONDS, HeldPort
+from overweave.agent.model.holds import LEASE_SECONDS, HeldPort
 from overweave.agent.project.holds.quiet import count_open_requests
 
 pytestmark = pytest.mark.kernel
@@ -61,7 +61,7 @@ def test_hold_ends_by_itself_however_long_it_was_asked_for(sockets):
     hold_calls("shop", [HeldPort("10.0.0.1", 80, 0), HeldPort("10.0.0.2", 80, 3600)])
     assert is_connected(call(sockets, "10.0.0.1"), 15)
     ((address, port, seconds),) = read_holds()["shop"]
-    assert (address, port, 0 < seconds <= HOLD_SECONDS < 60) == ("10.0.0.2", 80, True)
+    assert (address, port, 0 < seconds <= LEASE_SECONDS < 60) == ("10.0.0.2", 80, True)
 
 
 @pytest.mark.parametrize(("held", "other"), FAMILIES)

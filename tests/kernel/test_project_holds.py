@@ -1,5 +1,6 @@
 """Which callers a run holds, and from when until when, as the clients' own kernels show."""
 
+import itertools
 import json
 
 import pytest
@@ -10,12 +11,15 @@ from tests.kernel.project_fleet.hold_history import cut_all_connections, list_he
 from tests.kernel.project_fleet.networks import KINDS
 from tests.kernel.test_project_addresses import Site
 
+from overweave.agent.model.holds import LEASE_SECONDS
 from overweave.core.errors import ConnectionProblem, OverweaveError
 from overweave.projects.daily.control import plan_stop
 from overweave.projects.survey.facts import survey_project
 
 pytestmark = pytest.mark.kernel
 PORT = 5000
+RENEWALS = 4
+"""More than the steps of a run write."""
 
 
 class HeldSite(Site):
@@ -139,3 +143,24 @@ def test_next_run_lifts_the_holds_of_a_dead_tool(project_hosts, tmp_path):
     (site.folder / "compose.yaml").write_text(json.dumps(files))
     site.run("up --watch-for=0")
     site.take_moments()
+
+
+def test_hold_is_renewed_while_its_service_starts(project_hosts, tmp_path, monkeypatch):
+    monkeypatch.setattr("overweave.projects.addresses.holding.LEASE_SECONDS", 1)
+    site, left = HeldSite(project_hosts, tmp_path), []
+
+    def count_renewals():
+        return sum(later > earlier for earlier, later in itertools.pairwise(left))
+
+    def listen_once_renewed(container):
+        is_starting = container.is_running and container.config["environment"].get("LISTENS") == ""
+        if is_starting and count_renewals() < RENEWALS:
+            left.append(max(held.seconds for _, held in list_held_ports([site.a])))
+            if count_renewals() == RENEWALS:
+                container.sandbox.listen(PORT)
+
+    site.b.engine.on_inspect = listen_once_renewed
+    site.write_release(LISTENS="")
+    site.run("up --watch-for=0")
+    site.b.engine.on_inspect = lambda container: None
+    assert (count_renewals(), max(left) <= LEASE_SECONDS, site.take_moments()) == (RENEWALS, True, HELD)

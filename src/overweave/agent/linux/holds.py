@@ -21,7 +21,7 @@ import socket
 import struct
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.holds import HOLD_SECONDS, HeldPort
+from overweave.agent.model.holds import LEASE_SECONDS, HeldPort
 
 from .address_tables import (
     DELETE_TABLE,
@@ -162,4 +162,4 @@ def _pack_drop(family: socket.AddressFamily) -> bytes:
 def _pack_element(family: int, held: HeldPort) -> bytes:
     key = socket.inet_pton(family, held.address) + struct.pack("!H2x", held.port)
     # To the kernel, a timeout that rounds to 0 is none.
-    return pack_nft_value(1, key) + pack_seconds(4, min(max(held.seconds, 0.1), HOLD_SECONDS))
+    return pack_nft_value(1, key) + pack_seconds(4, min(max(held.seconds, 0.1), LEASE_SECONDS))

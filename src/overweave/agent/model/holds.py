@@ -11,7 +11,10 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 HOLD_SECONDS = 55
-"""The kernel ends a hold after so long. Most proxies give up after a minute, too."""
+"""No hold lasts longer. Most proxies give up after a minute, too."""
+LEASE_SECONDS = 20
+"""The kernel ends a hold that nobody has renewed for so long. Its callers try again at about 31 s, so they
+get through even if the tool has died."""
 
 AWAY, STARTING, CRASHED = "is away", "is starting", "has crashed"
 SOME_PORTS, OTHER_PORTS = "listens at some of its ports", "listens at other ports"

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field
 from itertools import product
-from typing import Any
 
 from overweave.agent.model.addresses import Book, Grants, Pin, Question, Target, compose_tables
 from overweave.agent.model.placement import Placement
@@ -106,7 +105,7 @@ class AddressDecisions:
             host
             for host in self.fleet.surveys
             if self._lacks_book(host)
-            or self._has_other_holds(host)
+            or self._needs_holds_written(host)
             or any(present != wanted for _, present, wanted in self._iter_tables(host))
         ]
 
@@ -116,7 +115,7 @@ class AddressDecisions:
             self._lacks_book(h)
             or self.lacks_holders(h)
             or self.has_surplus_holders(h)
-            or self._has_other_holds(h)
+            or self._needs_holds_written(h)
             for h in self.fleet.surveys
         )
         return has_other_files or any(self.iter_mistranslations(judges_expiry=True))
@@ -126,16 +125,10 @@ class AddressDecisions:
         has_record = self.project in survey["records"] and survey["records"][self.project]["host"]
         return bool(has_record) and survey["books"].get(self.project, {}) != self.book
 
-    def _has_other_holds(self, host: str) -> bool:
-        """Return whether a host holds other ports than it should, or has the table of an expired hold."""
-        present = {key: own.get(self.project) for key, own in self.fleet.surveys[host]["holds"].items()}
-        wanted = {**self.holds[host]["clients"], "": self.holds[host]["published"] or None}
-
-        def digest(key: str, rows: Sequence[Sequence[Any]] | None) -> object:
-            # Only the host knows its own addresses.
-            return rows and {(key and address, port) for address, port, _ in rows}
-
-        return any(digest(key, rows) != digest(key, wanted.get(key)) for key, rows in present.items())
+    def _needs_holds_written(self, host: str) -> bool:
+        """Return whether a host is to hold anything, or still has a table for that. Each writing renews."""
+        wanted, present = self.holds[host], self.fleet.surveys[host]["holds"].values()
+        return bool(wanted["clients"] or wanted["published"]) or any(self.project in own for own in present)
 
     def lacks_holders(self, host: str, *, retries: bool = True) -> bool:
         """Return whether a host is to get a holder. With ``retries``, a stopped one counts as none."""

@@ -20,6 +20,7 @@ from overweave.agent.model.holds import (
     AWAY,
     BROKEN,
     HOLD_SECONDS,
+    LEASE_SECONDS,
     LISTENS,
     OTHER_PORTS,
     SOME_PORTS,
@@ -86,7 +87,7 @@ class Holding:
         self._ledger = get_ledger(context.cancel, project.name)
 
     def _publish(self) -> Grants:
-        scope = self._ledger.scope or AddressScope()
+        scope, self._ledger.renewed = self._ledger.scope or AddressScope(), time.time()
         return publish_addresses(self._context, self.project, scope, Question(claims=[], leaving=[]))
 
     @contextlib.contextmanager
@@ -168,13 +169,14 @@ class Holding:
             time.sleep(POLL_SECONDS)
 
     def _look(self) -> None:
-        """Ask the hosts about the held services, and lift the holds that are over."""
+        """Ask the hosts about the held services, lift the holds that are over, and renew the others."""
         with self._ledger.lock:
             holds = [hold for hold in self._ledger.standing if hold.began]
             self._examine([hold for hold in holds if hold.next_look <= time.time()])
             now = time.time()
             served = [h for h in holds if now - h.since >= PATIENCE.get(h.look.state, float("inf"))]
-            if over := [hold for hold in holds if hold in served or hold.ends <= now]:
+            over = [hold for hold in holds if hold in served or hold.ends <= now]
+            if over or (holds and now - self._ledger.renewed > LEASE_SECONDS / 4):
                 self._note_ends(over, served)
                 self._publish()
                 self._ledger.is_open = bool(self._ledger.standing)

@@ -27,7 +27,7 @@ class Hold:
     seconds since the epoch.
 
     - ``holds_ports``: the callers of its published ports wait, too.
-    - ``ends``: when the kernels end it. Until it has ``began``, only its names are looked after.
+    - ``ends``: when it ends at the latest. Until it has ``began``, only its names are looked after.
     - ``is_stopping``: its containers may still be the former ones.
     - ``look``: what was seen of it last, on the ``look_host``, and ``since`` when.
     """
@@ -72,6 +72,7 @@ class Ledger:
 
     - ``scope``: that of the step which has last begun one.
     - ``is_open``: some host may have one.
+    - ``renewed``: when the holds were last written.
     - ``last_start``: when the run has last started or stopped a service.
     """
 
@@ -81,6 +82,7 @@ class Ledger:
     scope: AddressScope | None = None
     is_open: bool = False
     is_watched: bool = False
+    renewed: float = 0
     last_start: float = 0
 
 
