@@ -33,6 +33,7 @@ from overweave.agent.project.containers.ports import (
     find_port_holders,
     list_missing_addresses,
 )
+from overweave.agent.project.containers.proxies import find_checkable_proxies
 from overweave.agent.project.containers.reliance import inspect_reliance
 from overweave.agent.project.data.adopted_mounts import WantedMounts, adopt_mounts
 from overweave.agent.project.data.contents import DataReport
@@ -78,6 +79,7 @@ class ProjectReport(NeedsReport):
     proxy_exemptions: list[str] | None
     has_new_facts: bool
     listening: Mapping[str, Mapping[str, Sequence[str]]]
+    proxies: dict[str, str]
     definitions: dict[str, Any]
     drain: Drain | None
     has_files: bool
@@ -156,6 +158,7 @@ def inspect_project(
             for e in entries
             if e["State"] == "running" and (ports := survey_named_ports(project, e["Id"]))
         },
+        "proxies": find_checkable_proxies(project, entries),
         "definitions": json.loads(project.render_files()) if renders else {},
         "drain": read_drain(project),
         "has_files": bool(project.manifest),

@@ -68,6 +68,7 @@ from overweave.agent.project.leaving.handover import hand_over_data
 from overweave.agent.project.leaving.remains import survey_remains
 from overweave.agent.project.leaving.removal import forget_project, remove_own_files, remove_project_folder
 from overweave.agent.project.one_offs.lent_tags import keep_images, return_tags
+from overweave.agent.project.one_offs.proxy_settings import check_proxy_settings
 from overweave.agent.project.one_offs.requests import (
     find_release_image,
     remove_one_offs,
@@ -178,6 +179,7 @@ WAITING: tuple[Any, ...] = (
 WRITING: tuple[Any, ...] = (
     update_record,
     verify_files,
+    check_proxy_settings,
     build_images,
     pull_image,
     pull_by_digest,

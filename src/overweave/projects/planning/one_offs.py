@@ -12,22 +12,19 @@ from copy import deepcopy
 from dataclasses import field, replace
 from shlex import quote
 
-from overweave.agent.model.data_keys import parse_key
-from overweave.agent.model.mount_paths import is_anonymous, locate_mount
+from overweave.agent.model.mount_paths import is_anonymous
 from overweave.agent.model.placement import OWN, Placement
 from overweave.agent.model.releases import make_release_tag
-from overweave.agent.project.files.staged_files import StagedMount, Staging, locate_staging
+from overweave.agent.project.files.staged_files import Staging
 from overweave.agent.project.one_offs.lent_tags import LentTag
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.image_names import normalise_image_name
-from overweave.inventory.compose.normalize import is_true
 from overweave.projects.data.stages import DataStages
 from overweave.projects.data.steps import RenewPlace
 from overweave.projects.images.plan import ImagePlan
 from overweave.projects.reading.local_files import Tree
-from overweave.projects.reading.model import OVERRIDE_FILE, RENAMED
 from overweave.projects.releases.history import find_history
 from overweave.projects.releases.running import is_service_deployed
 from overweave.projects.shipping.shipment import Shipment
@@ -41,6 +38,7 @@ from .model import ProjectPlan
 from .obstacles import ObstacleFinder
 from .packing import Packer
 from .records import plan_records
+from .staging import describe_staging
 
 
 @frozen
@@ -79,7 +77,8 @@ class _OneOffPlanner:
         finder = ObstacleFinder(self._bundle, self._states, [(host, self._name)], (), ())
         raise_refusals([*self._refuse_other_data(), *finder.list_refusals(decided.data, ())])
         shipment = Packer(decided).pack_host(host)
-        staging, lent = self._describe_staging(shipment), self._find_lent_tags()
+        unused = [key for key in self._keys if not self._state.get_data(key).users]
+        staging, lent = describe_staging(decided, shipment, self._name, host, unused), self._find_lent_tags()
         image = decided.images.get_image(self._bundle, host, self._name)
         returns = Stage("tags", tuple(self._return_tags(lent)))
         check = VerifyProject(host, "a mistake must not leave anything", remote, shipment.services, shipment)
@@ -177,33 +176,6 @@ class _OneOffPlanner:
             yield ProvideData(
                 self._host, why, remote, self._name, shipment, writable, keys, self._is_deployed
             )
-
-    def _describe_staging(self, shipment: Shipment) -> Staging:
-        mounts, record = self._service.mounts, self._state.record
-        return Staging(
-            rows=shipment.wanted_files,
-            scopes=shipment.scopes,
-            top=locate_staging(self._bundle.name, f"{self._decided.intent.time:.6f}"),
-            folder=shipment.folder,
-            files=[*(RENAMED.get(path, path) for path in self._bundle.files), OVERRIDE_FILE],
-            mounts=[
-                StagedMount(
-                    path=shipment.follow_links(locate_mount(record, mount.path)),
-                    target=target,
-                    is_writable=not is_true(mount.written.get("read_only")),
-                )
-                for target, mount in mounts.items()
-                if mount.scope
-            ],
-            attached=[shipment.follow_links(shipment.locate(path)) for path in self._service.attached],
-            targets=list(mounts),
-            volumes={
-                mount.written["source"]: volume
-                for mount in mounts.values()
-                if mount.key and (volume := parse_key(mount.key).volume)
-            },
-            data=[key for key in self._keys if not self._state.get_data(key).users],
-        )
 
     def _find_lent_tags(self) -> dict[str, dict[str, LentTag]]:
         """Return the names of the release's images that a pull or a build is going to move, by host."""

@@ -46,6 +46,7 @@ from .outcomes import (
 from .packing import Packer
 from .placement_notes import describe_placement, find_empty_hosts
 from .proxies import foresee_containers
+from .proxy_settings import plan_proxy_checks
 from .records import make_placement, plan_records, plan_settlement
 from .releases import plan_release_stages
 from .removals import Removals, list_unplaced, plan_hook_readings, plan_removals, settle_updates
@@ -105,6 +106,8 @@ class _ProjectPlanner:
         doubts = self._addresses.list_doubts(demands := self._updates.list_demands())
         doubted = {doubt.network for doubt in doubts}
         checks = Stage("checks", (*self._files.plan_checks(), *self._moves.plan_room_checks()))
+        renewed = {pair: why for pair, why in starts.items() if pair in touched}
+        proxy_checks = plan_proxy_checks(self.packer, self._finder, renewed)
         records = make_plan(*self._plan_records(placement), self._plan_first_waits())
         order = HoldOrder((), decided.intent.drain, self._addresses.scope)
         holds = HoldPlanner(states, placement, starts, self._spared, order)
@@ -117,7 +120,9 @@ class _ProjectPlanner:
             is_spread=decided.intent.spreads,
             empty_hosts=find_empty_hosts(decided),
             # The long copy precedes all records, so that its interruption leaves nothing half done.
-            preparation=make_plan(checks, *self._moves.plan_first_copies(), begin, *decided.images.stages),
+            preparation=make_plan(
+                checks, *self._moves.plan_first_copies(), begin, *decided.images.stages, proxy_checks
+            ),
             records=records,
             data_stages=DataStages(*holds.add_holds(moves)),
             rollout=rollout,

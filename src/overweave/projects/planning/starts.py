@@ -19,6 +19,7 @@ from .records import complete_started
 
 ADOPTED, NEW_HERE = "is adopted", "is new here"
 NOT_READY, OTHER_SHARE = "is not ready", "has another share of the replicas"
+OTHER_SETTINGS, OTHER_FILES = "has other settings", "has other files"
 Starts = Mapping[tuple[str, str], str]
 """The reason for each service and host on which Compose has to run."""
 
@@ -144,9 +145,9 @@ class StartFinder:
         images = [*service.volume_images.values(), *[image] * (not is_back)]
         reasons = {
             "has other data": (host, name) in self.removed or (host, name) in self.data.restarted,
-            "has other settings": (last["settings"], last["content"], last["inputs"])
+            OTHER_SETTINGS: (last["settings"], last["content"], last["inputs"])
             != (service.settings, service.content, state.inputs.get(name, "")),
-            "has other files": name in affected or name in state.record["outdated"],
+            OTHER_FILES: name in affected or name in state.record["outdated"],
             "may have another image": any((host, used) in self.images.changed for used in images)
             or self._lacks_other_image(name),
             "has another image": not is_back and any(not state.runs_image(c, image) for c in containers),

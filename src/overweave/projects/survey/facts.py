@@ -100,6 +100,7 @@ class HostState:
     - ``images``: by name, and those of the containers also by ID.
     - ``inputs``: each service's present `Started.inputs`.
     - ``listening``: the services that take TCP connections, each with its `NamedPorts`.
+    - ``proxies``: the program of each service that runs as a proxy which can test its settings.
     - ``definitions``: the host's files as Compose resolves them, if the run has unselected services.
     - ``named_images``: the name by which each service's containers got their image.
     - ``conflicts``: the service, source and target of each writable mount that an adoption would lose.
@@ -123,6 +124,7 @@ class HostState:
     images: Mapping[str, HostImage] = field(default_factory=dict)
     inputs: Mapping[str, str] = field(default_factory=dict)
     listening: Mapping[str, Mapping[str, Sequence[str]]] = field(default_factory=dict)
+    proxies: Mapping[str, str] = field(default_factory=dict)
     definitions: Mapping[str, Any] = field(default_factory=dict, repr=False)
     named_images: Mapping[str, str] = field(default_factory=dict)
     conflicts: Iterable[tuple[str, str, str]] = ()

@@ -28,7 +28,6 @@ from overweave.agent.model.shipping import (
     is_litter,
     list_scopes,
 )
-from overweave.agent.project.base.frames import NOTE, send_frame
 from overweave.agent.project.base.host_project import HostProject
 
 from .file_actions import choose_actions
@@ -81,6 +80,16 @@ class Patch(NamedTuple):
     mount: StagedMount
 
 
+class Staged(NamedTuple):
+    """Compose reads the files in the ``folder``, with the ``variables``. The ``notes`` say how the
+    ``patches`` fall short of the real paths."""
+
+    folder: str
+    variables: dict[str, str]
+    patches: Sequence[Patch]
+    notes: Sequence[str]
+
+
 def locate_staging(project: str, suffix: str) -> str:
     return f"{STATE_FOLDER}/{project}.run.{suffix}"
 
@@ -92,10 +101,8 @@ def remove_stagings(project: HostProject) -> None:
 
 
 @contextlib.contextmanager
-def stage_files(
-    project: HostProject, staging: Staging, service: str, image: str
-) -> Iterator[tuple[str, dict[str, str]]]:
-    """Fetch the files from the tool, and yield the folder and the variables with which Compose reads them."""
+def stage_files(project: HostProject, staging: Staging, service: str, image: str) -> Iterator[Staged]:
+    """Fetch the files from the tool, and keep them until the block ends."""
     files, scopes = decode_wanted_files(staging["rows"]), staging["scopes"]
     patches = list(_list_patches(project, staging, files))
     control = [path for path, kind in scopes.items() if kind == CONTROL]
@@ -107,7 +114,6 @@ def stage_files(
     with receive_scratch_files(rows, kinds, top):
         for patch in patches:
             _make_mount_points(top + patch.path, patch.target, staging, files)
-            _explain_patch(project, patch, files)
         if confines_containers(project):
             for path in (*staging["attached"], *(patch.path for patch in patches)):
                 share_tree(top + path)
@@ -115,7 +121,9 @@ def stage_files(
                 label_project_path(project, mount["path"], creates=mount["is_writable"])
         with open(f"{top}/{PATCH_FILE}", "w", encoding="utf-8") as file:
             file.write(_render_override(project, staging, service, image, patches, top))
-        yield top + staging["folder"], {"COMPOSE_FILE": ":".join((*staging["files"], f"{top}/{PATCH_FILE}"))}
+        variables = {"COMPOSE_FILE": ":".join((*staging["files"], f"{top}/{PATCH_FILE}"))}
+        notes = [note for patch in patches for note in _explain_patch(project, patch, files)]
+        yield Staged(top + staging["folder"], variables, patches, notes)
 
 
 def _list_patches(project: HostProject, staging: Staging, files: Mapping[str, WantedFile]) -> Iterator[Patch]:
@@ -165,10 +173,10 @@ def _make_mount_points(folder: str, target: str, staging: Staging, files: Mappin
             os.makedirs(point)
 
 
-def _explain_patch(project: HostProject, patch: Patch, files: Collection[str]) -> None:
-    """Say how a patch falls short of the real path."""
+def _explain_patch(project: HostProject, patch: Patch, files: Collection[str]) -> Iterator[str]:
+    """Yield how a patch falls short of the real path."""
     if patch.mount["is_writable"]:
-        send_frame(NOTE, f"{patch.target} has your files, and is read-only: the release keeps its own")
+        yield f"{patch.target} has your files, and is read-only: the release keeps its own"
     written = (
         path
         for path in walk_paths(patch.path)
@@ -176,7 +184,7 @@ def _explain_patch(project: HostProject, patch: Patch, files: Collection[str]) -
     )
     if hidden := next(filter(os.path.isfile, written), ""):
         example = patch.target + hidden[len(patch.path) :]
-        send_frame(NOTE, f"warning: {patch.target} lacks what was written on this host, such as {example}")
+        yield f"warning: {patch.target} lacks what was written on this host, such as {example}"
 
 
 def _render_override(

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.releases import make_release_tag
 from overweave.agent.model.shared_containers import is_one_off
-from overweave.agent.project.base.frames import Failure
+from overweave.agent.project.base.frames import NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import ENVIRONMENT, HostProject, run_program
 from overweave.agent.project.base.overrides import override_services
 from overweave.agent.project.base.state import get_label
@@ -71,7 +71,9 @@ def run_service(
     with contextlib.ExitStack() as stack:
         if staging:
             stack.callback(note_written_data, project.name, staging["data"])
-            folder, files = stack.enter_context(stage_files(project, staging, service, image))
+            folder, files, _, notes = stack.enter_context(stage_files(project, staging, service, image))
+            for note in notes:
+                send_frame(NOTE, note)
             hidden.update(files)
             words[:0] = "docker", "compose"
         else:
