@@ -11,7 +11,7 @@ import re
 import shlex
 import time
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.stock_image import STOCK
@@ -31,6 +31,7 @@ services:
       MARIADB_DATABASE: wordpress
       MARIADB_USER: wordpress
       MARIADB_PASSWORD: ${{DB_PASSWORD}}
+      TZ: ${{DB_ZONE:-UTC}}
     volumes: ["db:/var/lib/mysql"]
   wordpress:
     build: wordpress
@@ -68,8 +69,9 @@ http {
 """
 VARIABLES = "DB_PASSWORD=only-in-the-lab\n"
 VISITOR = """\
-import re, sys, threading, time, urllib.request
-url, cookies, pause = sys.argv[1:]
+import re, signal, sys, threading, time, urllib.request
+url, cookies = sys.argv[1:]
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 def call():
     began, request = time.time(), urllib.request.Request(url, headers={"Cookie": cookies})
     try:
@@ -81,9 +83,9 @@ def call():
     sys.stdout.flush()
 while True:
     threading.Thread(target=call).start()
-    time.sleep(float(pause))
+    time.sleep(0.2)
 """
-"""Each call has a thread, so that a slow one holds no other up."""
+"""Each call has a thread, so that a slow one holds no other up. When it is stopped, it awaits them all."""
 
 
 @dataclass(frozen=True)
@@ -103,7 +105,7 @@ class Call:
 class Experience:
     """What the visitor has seen during an event."""
 
-    calls: list[Call] = field(default_factory=list)
+    calls: list[Call]
 
     @property
     def failures(self):
@@ -114,10 +116,15 @@ class Experience:
         """The time from the first failed call to the last."""
         return self.failures[-1].began - self.failures[0].began if self.failures else 0
 
+    @property
+    def longest_wait(self):
+        return max(call.seconds for call in self.calls)
+
     def describe(self):
+        within = f", within {self.outage_seconds:.1f} s" if self.failures else ""
         return (
-            f"{len(self.failures)} of {len(self.calls)} calls failed, within {self.outage_seconds:.1f} s; "
-            f"longest wait {max(call.seconds for call in self.calls):.1f} s; "
+            f"{len(self.failures)} of {len(self.calls)} calls failed{within}; "
+            f"longest wait {self.longest_wait:.1f} s; "
             f"{list(dict.fromkeys(call.result for call in self.calls))}"
         )
 
@@ -131,6 +138,8 @@ class Blog(Project):
     def __init__(self, bed):
         super().__init__(bed, "blog")
         self.url = f"http://{bed.hosts[0].address}"
+        self.experiences = {}
+        """Of each event that was watched."""
 
     def start(self, *options):
         """Deploy release 1, and set the site up."""
@@ -155,7 +164,7 @@ class Blog(Project):
 
     def write_release(self, number, *, throws=False, migration=""):
         """Write the application's code. ``migration`` is a command that its container runs at each start."""
-        footer = f"add_action('wp_footer', fn() => print('<p>release {number}</p>'));"
+        footer = f"add_action('wp_footer', fn() => is_user_logged_in() && print('<p>release {number}</p>'));"
         command = json.dumps(["sh", "-ec", f"{migration}\nexec start-wordpress"])
         self.write(
             {
@@ -198,25 +207,30 @@ class Blog(Project):
         }
 
     @contextmanager
-    def watch(self, event, calls_per_second=2):
-        """Let the visitor call with the editor's cookies. Yield an `Experience`, filled at the end."""
+    def watch(self, event):
+        """Let the visitor call five times a second, with the editor's cookies, and note the `Experience`."""
         jar = self.bed.do("host3", "touch /run/cookies; cat /run/cookies")
         cookies = "; ".join(map("=".join, re.findall(r"(?m)\t(\S+)\t(\S+)$", jar)))
-        visitor = shlex.join(("python3", "-c", VISITOR, f"{self.url}/", cookies, str(1 / calls_per_second)))
+        visitor = shlex.join(("python3", "-c", VISITOR, f"{self.url}/", cookies))
         self.bed.do(
             "host3",
             "systemd-run --quiet --collect --unit visitor -p Type=exec "
             f"-p RuntimeMaxSec=900 -p StandardOutput=truncate:/run/calls {visitor}",
         )
-        experience = Experience()
         try:
             self._await_call()
-            yield experience
+            yield
             self._await_call()
         finally:
             self.bed.do("host3", "systemctl stop visitor")
-        experience.calls = self._list_calls()
-        print(f"{event}: {experience.describe()}", flush=True)
+        self.experiences[event] = Experience(self._list_calls())
+        print(f"{event}: {self.experiences[event].describe()}", flush=True)
+
+    def assert_no_call_has_failed(self):
+        """Print what the visitor has seen in each event, and require that it was no error."""
+        report = "\n".join(f"{event}: {seen.describe()}" for event, seen in self.experiences.items())
+        print(f"\n{report}", flush=True)
+        assert not any(seen.failures for seen in self.experiences.values()), report
 
     def _list_calls(self):
         lines = Path(f"/proc/{self.bed.hosts[2].pid}/root/run/calls").read_text().split("\n")[:-1]
@@ -248,7 +262,7 @@ class StandInBlog(Blog):
 
     def write_release(self, number, *, throws=False, migration=""):
         check = FAIL + ("\nfail 'no prices'" if throws else "")
-        command = json.dumps(["sh", "-ec", f"{migration}\nexec httpd -f -h /{SITE}"])
+        command = json.dumps(["sh", "-ec", f"{migration}\nsleep 2; exec httpd -f -h /{SITE}"])
         self.write(
             {
                 "wordpress/index.cgi": STAND_IN_PAGE.format(check=check, number=number),

@@ -14,7 +14,7 @@ from tests.lab.marks import CURRENT
 from tests.lab.projects import Project, create_project_bed
 from tests.lab.test_released import extract_release
 from tests.lab.test_up import load_clients
-from tests.lab.test_wordpress import release_stand_in_that_throws
+from tests.lab.test_wordpress import change_stand_in_blog
 
 from overweave.lab.waiting import wait_for
 
@@ -128,7 +128,7 @@ def test_stock_nginx_loses_no_request_in_updates_and_reaches_no_other_service(be
     assert (site.fetch_pages(), site.read_address(2, "admin")) == (["web-1", "admin-1"], admin)
     assert site.list_containers()["proxy@1"] == proxy
 
-    release_stand_in_that_throws(bed, backend)
+    change_stand_in_blog(bed, backend)
 
 
 @pytest.mark.parametrize("backend", ["swarm", "routed"])
