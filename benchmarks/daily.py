@@ -1,7 +1,7 @@
 """Each task that a project's user types, through `overweave` and `fab`, beside Compose over ssh.
 
-Compose runs a twin of the project, on all hosts at once. Where it needs a service, it asks only the hosts
-that have one. Tasks that Compose lacks are compared with its `ps`.
+Compose runs a twin of the project, on all hosts at once. To copy, run, stop and start, it asks only the
+hosts with a service. Tasks that Compose lacks are compared with its `ps`.
 """
 
 from __future__ import annotations
@@ -46,7 +46,10 @@ class Task(NamedTuple):
 ROUNDS: Mapping[str, Mapping[str, Task]] = {
     "ps": {"ps": Task("ps", "ps -a")},
     "logs": {"logs --tail": Task("logs --tail 10", "logs --tail 10")},
-    "exec": {"exec": Task("exec web -- true", "exec -T web true", "web")},
+    "exec": {
+        "exec": Task("exec web -- true", "exec -T web true || true"),
+        "exec, if Compose asks only its host": Task("exec web -- true", "exec -T web true", "web"),
+    },
     "cp": {"cp": Task("cp web:/etc/hostname hostname", "cp web:/etc/hostname hostname", "web")},
     "releases": {"releases": Task("releases", "ps -a")},
     "data": {"data": Task("data", "ps -a")},

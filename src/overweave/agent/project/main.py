@@ -29,7 +29,7 @@ from overweave.agent.project.base.host_project import (
     lock_records,
 )
 from overweave.agent.project.base.records import mark_host, read_drain, update_record
-from overweave.agent.project.containers.console import attach_docker
+from overweave.agent.project.containers.console import attach_docker, attach_logs
 from overweave.agent.project.containers.copying import receive_container_files, send_container_files
 from overweave.agent.project.containers.written_files import survey_written_files
 from overweave.agent.project.data.archives import receive_archive, send_archive
@@ -157,6 +157,7 @@ UNLOCKED: tuple[Any, ...] = (
     write_addresses,
     forget_addresses,
     attach_docker,
+    attach_logs,
     run_service,
     remove_one_offs,
     receive_container_files,
@@ -276,4 +277,4 @@ def _open_project(request: Any, name: str) -> Iterator[HostProject]:
 
 
 def main(token: str) -> None:
-    answer_requests((*UNLOCKED, *WAITING, *WRITING), (attach_docker, run_service), _open_project)
+    answer_requests((*UNLOCKED, *WAITING, *WRITING), (attach_docker, attach_logs, run_service), _open_project)

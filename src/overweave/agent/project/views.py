@@ -11,7 +11,7 @@ from typing import Any
 
 from overweave.agent.project.base.answering import answer_requests
 from overweave.agent.project.base.host_project import HostProject
-from overweave.agent.project.containers.console import attach_docker
+from overweave.agent.project.containers.console import attach_docker, attach_logs
 from overweave.agent.project.containers.copying import receive_container_files, send_container_files
 from overweave.agent.project.releases.kept_files import inspect_releases
 
@@ -20,6 +20,7 @@ from .survey import survey_projects
 VIEWS: tuple[Any, ...] = (
     survey_projects,
     attach_docker,
+    attach_logs,
     inspect_releases,
     send_container_files,
     receive_container_files,
@@ -27,4 +28,6 @@ VIEWS: tuple[Any, ...] = (
 
 
 def main(token: str) -> None:
-    answer_requests(VIEWS, [attach_docker], lambda request, name: contextlib.nullcontext(HostProject(name)))
+    answer_requests(
+        VIEWS, [attach_docker, attach_logs], lambda request, name: contextlib.nullcontext(HostProject(name))
+    )

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import HOSTS, Options
+from overweave.cli.execution.project_runs import start_view
 from overweave.cli.execution.projects import PROJECT_HELP, Selection
 from overweave.cli.execution.running_projects import (
     choose_container,
     end_with_reader,
     list_service_rows,
-    start_view,
 )
 from overweave.cli.execution.sections import Section
 from overweave.core.errors import UsageError

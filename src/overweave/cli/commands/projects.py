@@ -3,36 +3,17 @@
 from __future__ import annotations
 
 import shlex
-import sys
-import threading
 from dataclasses import replace
-from functools import partial
-from queue import SimpleQueue
 
 from invoke.exceptions import Exit
 
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import CHANGING, HOSTS, READING, RESTARTING_NETWORK, Options
-from overweave.cli.execution.projects import PROJECT_HELP, Selection
-from overweave.cli.execution.running_projects import (
-    COMMAND_HELP,
-    SERVICE_HELP,
-    choose_container,
-    end_with_reader,
-    find_projects,
-    list_service_rows,
-    read_variable_options,
-    start_project_run,
-    start_view,
-    warn_of_silent_hosts,
-)
+from overweave.cli.execution.project_runs import start_project_run, start_view
+from overweave.cli.execution.projects import COMMAND_HELP, PROJECT_HELP, SERVICE_HELP, Selection
 from overweave.cli.execution.sections import Section
-from overweave.cli.report.containers import format_log_lines, list_rows, render_rows
-from overweave.cli.report.serialise import build_json_report
-from overweave.core.errors import OverweaveError, UsageError
-from overweave.core.grouping import group_by_key
+from overweave.core.errors import UsageError
 from overweave.operations.down_options import Removal
-from overweave.projects.daily.console import run_in_container, stream_logs
 
 
 @cluster_task(
@@ -59,10 +40,9 @@ def ps(
     Example: overweave ps
     """
     with start_view(c, options) as run:
-        projects = find_projects(run, Selection(compose, project, env_file), service or (), with_vitals=True)
-        listed = list_rows(projects, with_one_offs=True)
-        rows = [row for row in listed if not service or row.service in service]
-        run.show(render_rows(rows), build_json_report("ps", containers=[row._asdict() for row in rows]))
+        from overweave.cli.execution import views
+
+        views.show_containers(run, Selection(compose, project, env_file), service or ())
 
 
 @cluster_task(
@@ -105,45 +85,10 @@ def logs(
         *["--timestamps"] * timestamps,
         "--",
     ]
-    with start_view(c, options) as run, end_with_reader():
-        session, rows = (
-            run.session,
-            list_rows(find_projects(run, Selection(compose, project, env_file), service or ())),
-        )
-        warn_of_silent_hosts(run)
-        sources = group_by_key(
-            ((row.host, row.project), row.service)
-            for row in rows
-            if row.name and (not service or row.service in service)
-        )
-        width, lock = max((len(host) for host, _ in sources), default=0), threading.Lock()
-        has_several = len({name for _, name in sources}) > 1
+    with start_view(c, options) as run:
+        from overweave.cli.execution import views
 
-        def print_lines(prefix: str, lines: list[str]) -> None:
-            with lock:
-                print(format_log_lines(prefix, lines), end="", flush=True)
-
-        ended: SimpleQueue[Exception | None] = SimpleQueue()
-
-        def follow_host(host: str, name: str) -> None:
-            prefix = f"{host:{width}}  {f'{name} ' if has_several else ''}"
-            try:
-                stream_logs(session, host, name, [*words, *sources[host, name]], partial(print_lines, prefix))
-                ended.put(None)
-            except Exception as e:
-                ended.put(e)
-
-        # A thread for each, since none ends with --follow.
-        for source in sources:
-            threading.Thread(target=follow_host, args=source, daemon=True).start()
-        status = 0
-        for error in filter(None, (ended.get() for _ in sources)):
-            if not isinstance(error, OverweaveError):
-                raise error
-            status = max(status, error.exit_code)
-            print(f"{error.host}: {error.message}", file=sys.stderr)
-        if status:
-            raise Exit(code=status)
+        views.print_logs(run, Selection(compose, project, env_file), service or (), words)
 
 
 @cluster_task(
@@ -181,22 +126,12 @@ def exec_(
     """
     if not (command := shlex.split(c.remainder)):
         raise UsageError("no command is given", hint=f"as in `overweave exec {shlex.quote(service)} -- sh`")
-    with start_view(c, options) as run, end_with_reader():
-        rows = list_service_rows(run, Selection(compose, project, env_file), service, on)
-        row = choose_container([row for row in rows if row.state == "running"], index, service, on)
-        run.progress(row.host, f"in {row.name}")
-        terminal = not no_tty and sys.stdin.isatty() and sys.stdout.isatty()
-        words = [
-            "exec",
-            "-it" if terminal else "-i",
-            f"--user={user}",
-            f"--workdir={workdir}",
-            row.name,
-            *command,
-        ]
-        status = run_in_container(
-            run.session, row.host, "", words, read_variable_options(env), terminal=terminal
-        )
+    words = [f"--user={user}", f"--workdir={workdir}"]
+    with start_view(c, options) as run:
+        from overweave.cli.execution import views
+
+        row = views.find_running_container(run, Selection(compose, project, env_file), service, on, index)
+        status = views.run_command(run, row, words, command, env, may_use_terminal=not no_tty)
     if status:
         raise Exit(code=status)
 

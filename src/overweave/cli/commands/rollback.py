@@ -14,9 +14,9 @@ from overweave.cli.execution.changes import (
 )
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import Options, exit_unless
-from overweave.cli.execution.projects import PROJECT_HELP, Selection
+from overweave.cli.execution.projects import PROJECT_HELP, SERVICE_HELP, Selection
 from overweave.cli.execution.runner import TaskRun, start_run
-from overweave.cli.execution.running_projects import SERVICE_HELP, find_projects
+from overweave.cli.execution.running_projects import find_projects
 from overweave.cli.execution.sections import Section
 from overweave.cli.report.containers import list_rows
 from overweave.core.errors import UsageError

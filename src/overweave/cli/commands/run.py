@@ -11,10 +11,9 @@ from invoke.exceptions import Exit
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import HOSTS, Options
 from overweave.cli.execution.progress import Progress
-from overweave.cli.execution.projects import PROJECT_HELP, UPDATE_HELP, Selection
+from overweave.cli.execution.projects import COMMAND_HELP, PROJECT_HELP, UPDATE_HELP, Selection
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.running_projects import (
-    COMMAND_HELP,
     NotOnHosts,
     end_with_reader,
     find_checkouts,

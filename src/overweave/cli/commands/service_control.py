@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.options import ROTATING, Options
-from overweave.cli.execution.projects import PROJECT_HELP, UPDATE_HELP, Selection
-from overweave.cli.execution.running_projects import SERVICE_HELP, start_project_run
+from overweave.cli.execution.project_runs import start_project_run
+from overweave.cli.execution.projects import PROJECT_HELP, SERVICE_HELP, UPDATE_HELP, Selection
 from overweave.cli.execution.sections import Section
 from overweave.core.errors import UsageError
 

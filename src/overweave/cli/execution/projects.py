@@ -28,6 +28,14 @@ PROJECT_HELP = {
     "project": "the project's name, as with Compose's -p",
     "env-file": "read the project's variables from this file, in place of .env; repeat the option for more",
 }
+COMMAND_HELP = {
+    "on": "the host, if the service runs on several (default: the first)",
+    "user": "run as this user; also -u",
+    "workdir": "run in this folder; also -w",
+    "env": "set a variable, as in NAME=VALUE; also -e",
+    "no-tty": "give the command no terminal; also -T",
+}
+SERVICE_HELP = {"service": "only this service; names may also follow the task without the option"}
 UPDATE_HELP = {
     "timeout": "how many seconds a health check, a job or a release's site may take (default: 600), and a "
     "site after any other change (default: 120)",

@@ -8,16 +8,12 @@ import shlex
 import signal
 import sys
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import AbstractContextManager
-from functools import partial
 
 from invoke.exceptions import Exit
 
-from overweave.cli.execution.executor import FleetContext
 from overweave.cli.execution.fleet import find_host
-from overweave.cli.execution.options import Options
 from overweave.cli.execution.projects import Selection, choose_sources, describe_separate_projects
-from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.runner import TaskRun
 from overweave.cli.report.containers import Row, list_rows
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
@@ -28,32 +24,9 @@ from overweave.projects.releases.moves import list_present_hosts
 from overweave.projects.survey.facts import States, is_deployed, require_readable, survey_fleet
 from overweave.projects.survey.remote import start_programs
 
-COMMAND_HELP = {
-    "on": "the host, if the service runs on several (default: the first)",
-    "user": "run as this user; also -u",
-    "workdir": "run in this folder; also -w",
-    "env": "set a variable, as in NAME=VALUE; also -e",
-    "no-tty": "give the command no terminal; also -T",
-}
-SERVICE_HELP = {"service": "only this service; names may also follow the task without the option"}
-
 
 class NotOnHosts(UsageError):
     """The hosts lack the project or the service that a command names."""
-
-
-def start_project_run(c: FleetContext, options: Options, *imports: str) -> AbstractContextManager[TaskRun]:
-    """Do what `start_run` does, without the hosts that don't answer. The ``imports`` load while the hosts
-    connect, and their programs start while they are locked."""
-    return start_run(c, options, skip_unreachable=True, imports=imports, begin=start_programs)
-
-
-def start_view(
-    c: FleetContext, options: Options, *, skip_unreachable: bool = True
-) -> AbstractContextManager[TaskRun]:
-    """Do what `start_run` does, for a task that needs only the hosts' small program."""
-    begin = partial(start_programs, is_small=True)
-    return start_run(c, options, skip_unreachable=skip_unreachable, begin=begin)
 
 
 def find_projects(

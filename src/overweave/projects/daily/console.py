@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from overweave.agent.project.base.frames import ANSWER, CHUNK_BYTES, DATA, END, NEED, RESIZE
-from overweave.agent.project.containers.console import attach_docker
+from overweave.agent.project.containers.console import attach_docker, attach_logs
 from overweave.core.errors import OverweaveError
 from overweave.fleet.session import Session
 from overweave.projects.survey.remote import RemoteProject, Request
@@ -26,8 +26,7 @@ def stream_logs(
     session: Session, host: str, project: str, options: Sequence[str], show: Callable[[list[str]], None]
 ) -> None:
     """Pass the lines of `docker compose logs` on a host to ``show``."""
-    words = ("compose", "--ansi=never", "-p", project, "logs", *options)
-    with RemoteProject(project).open(session, host, attach_docker, words=list(words), size=None) as request:
+    with RemoteProject(project).open(session, host, attach_logs, list(options)) as request:
         rests: dict[str, bytes] = {}
         while (frame := request.receive())[0] != ANSWER:
             kind, data = frame

@@ -15,8 +15,9 @@ import threading
 from subprocess import PIPE
 from typing import Any
 
+from overweave.agent.project.base.compose_command import choose_compose_command
 from overweave.agent.project.base.frames import CHUNK_BYTES, DATA, END, ERRORS, RESIZE, read_frame, send_frame
-from overweave.agent.project.base.host_project import HostProject, start_program
+from overweave.agent.project.base.host_project import ENVIRONMENT, HostProject, start_program
 
 CONNECTION = (0, 1)
 """The descriptors from and to the tool."""
@@ -34,6 +35,12 @@ def attach_docker(
         os.write(file := os.memfd_create("variables"), os.fsencode(lines))
         words.insert(1, f"--env-file=/proc/{os.getpid()}/fd/{file}")
     return attach_program(["docker", *words], size)
+
+
+def attach_logs(project: HostProject, options: list[str]) -> int:
+    """Run `docker compose logs` with these options, and return its exit code."""
+    compose = choose_compose_command(ENVIRONMENT)
+    return attach_program([*compose, "--ansi=never", "-p", project.name, "logs", *options], None)
 
 
 def attach_program(
