@@ -62,22 +62,9 @@ from .books import read_books, remove_book
 from .holders import remove_holders
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterator, Mapping
 
     from overweave.agent.model.placement import Placement
-
-
-def list_addressed_projects(entries: Iterable[Any]) -> list[str]:
-    """Return the projects that have an address in use by this host's books, or a holder among the entries of
-    all its containers."""
-    labels = ((entry.get("Labels") or {}) for entry in entries)
-    leased = (
-        name
-        for name, book in read_books().items()
-        for leases in book.values()
-        if not all(lease["is_idle"] and lease["is_pin"] for lease in leases.values())
-    )
-    return sorted({*leased, *(own[HOLD_LABEL] for own in labels if HOLD_LABEL in own)})
 
 
 def list_fleet_networks(project: HostProject) -> dict[str, Any]:
