@@ -164,3 +164,14 @@ def test_hold_is_renewed_while_its_service_starts(project_hosts, tmp_path, monke
     site.run("up --watch-for=0")
     site.b.engine.on_inspect = lambda container: None
     assert (count_renewals(), max(left) <= LEASE_SECONDS, site.take_moments()) == (RENEWALS, True, HELD)
+
+
+def test_many_services_of_one_host_are_held_at_once(project_hosts, tmp_path):
+    site, names, keepers = HeldSite(project_hosts, tmp_path), [f"api{n}" for n in range(10)], set()
+    site.b.engine.on_start = lambda container: keepers.update(list_keepers(site.hosts))
+    for version in "12":
+        server = {"image": "api", "environment": {"LISTENS": str(PORT), "VERSION": version}}
+        services = dict.fromkeys(names, server) | {"proxy": {"image": "proxy"}}
+        (site.folder / "compose.yaml").write_text(json.dumps({"services": services}))
+        site.run(f"up --watch-for=0 --remove-orphans {' '.join(f'--place={name}=b' for name in names)}")
+    assert (len(keepers), list_keepers(site.hosts)) == (len(names), [])

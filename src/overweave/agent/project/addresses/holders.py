@@ -79,23 +79,20 @@ def hold_addresses(project: HostProject, held: Mapping[str, Sequence[Pin]]) -> N
 def keep_names(project: HostProject, keepers: Sequence[NameKeeper], seconds: int) -> None:
     """Run keepers for so many seconds."""
     entries = project.engine.get("/containers/json?all=1")
-
-    def run_keeper(keeper: NameKeeper) -> str:
-        """Return a warning if it does not start."""
-        options = "--rm", "--entrypoint=sleep", *(f"--network-alias={name}" for name in keeper["names"])
-        try:
-            image = _inspect_anchor(project, entries)["Image"]
-            _run_holder(project, keeper["network"], keeper["pin"], *options, image, str(seconds))
-        except Failure as e:
-            reason = " ".join(map(str, e.args[:2]))
-            return f"warning: look-ups of {keeper['names'][-1]} fail while it is away: {reason}"
-        return ""
-
     # A run that was cut off may have left one.
     names = {_name_holder(keeper["network"], keeper["pin"]) for keeper in keepers}
     _remove_containers(project, (e for e in _list_holders(project, entries) if get_name(e) in names))
-    for warning in filter(None, map_side_by_side(run_keeper, keepers)):
-        send_frame(NOTE, warning)
+
+    def run_keeper(keeper: NameKeeper) -> None:
+        options = "--rm", "--entrypoint=sleep", *(f"--network-alias={name}" for name in keeper["names"])
+        _run_holder(project, keeper["network"], keeper["pin"], *options, image, str(seconds))
+
+    try:
+        image = _inspect_anchor(project, entries)["Image"]
+        map_side_by_side(run_keeper, keepers)
+    except Failure as e:
+        reason = " ".join(map(str, e.args[:2]))
+        send_frame(NOTE, f"warning: look-ups of a service may fail while it is away: {reason}")
 
 
 def _inspect_anchor(project: HostProject, entries: Sequence[Any]) -> Any:
