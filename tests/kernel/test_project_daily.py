@@ -12,11 +12,13 @@ from tests.kernel.test_project_data import Shop
 from overweave.cli.report.containers import list_rows
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import OverweaveError
+from overweave.projects.daily import order
 from overweave.projects.daily.checkout import warn_of_differences
 from overweave.projects.daily.console import run_one_off
-from overweave.projects.daily.control import plan_start
+from overweave.projects.daily.control import plan_start, plan_stop
 from overweave.projects.daily.down import plan_down
 from overweave.projects.daily.one_offs import prepare_one_off
+from overweave.projects.steps.services import ServiceStep
 from overweave.projects.survey.facts import survey_fleet
 
 pytestmark = pytest.mark.kernel
@@ -247,3 +249,83 @@ def test_one_off_container_is_listed_and_goes_down(shop):
     stages = plan_down(project, states, volumes=False)
     tool.run_steps(shop.hosts, [step for stage in stages for step in stage.steps])
     assert shop.c.engine.containers == [other]
+
+
+def deploy_tiers(shop):
+    """Run `up` for a proxy on a, which needs two services on b and c, which need a database on c."""
+    client = {"image": "app", "depends_on": ["db"]}
+    proxy = {"image": "app", "depends_on": ["api", "web"]}
+    write_services(shop, db={"image": "app"}, api=client, web=client, cron={"image": "app"}, proxy=proxy)
+    shop.up("--place=db=c --place=api=b,c --place=web=b,c --place=cron=c --place=proxy=a")
+
+
+def describe_turns(stages):
+    """Return what each stage does to containers, as in "b: stop api, web"."""
+    turns = ([f"{s.host}: {s}" for s in stage.steps if isinstance(s, ServiceStep)] for stage in stages)
+    return [turn for turn in turns if turn]
+
+
+def run_stages(shop, stages):
+    tool.run_steps(shop.hosts, [step for stage in stages for step in stage.steps])
+    return describe_turns(stages)
+
+
+def count_running(shop):
+    return sum(container.is_running for host in shop.hosts for container in host.engine.containers)
+
+
+def test_services_that_do_not_need_each_other_stop_start_and_go_down_together(shop):
+    deploy_tiers(shop)
+
+    def list_waves(verb):
+        return [[f"c: {verb} cron, db"], [f"{host}: {verb} api, web" for host in "bc"], [f"a: {verb} proxy"]]
+
+    assert run_stages(shop, [*plan_stop(*survey(shop, []), ())]) == list_waves("stop")[::-1]
+    assert count_running(shop) == 0
+    assert run_stages(shop, plan_start(*survey(shop, []), (), 5, restarts=False)) == list_waves("start")
+    assert count_running(shop) == 7
+    assert describe_turns(plan_start(*survey(shop, []), ["api", "web"], 5, restarts=True)) == [
+        ["b: restart api, web"],
+        ["c: restart api, web"],
+    ]
+    stages = [*plan_down(*survey(shop, [])[1:], volumes=False)]
+    assert run_stages(shop, stages) == list_waves("remove")[::-1]
+    assert not any(host.engine.containers for host in shop.hosts)
+
+
+def test_order_of_stops_outlasts_an_update_of_one_service(shop):
+    deploy_tiers(shop)
+    shop.type("up web --no-deps --place web=b")
+    assert describe_turns(plan_stop(*survey(shop, []), ["db", "proxy", "web"])) == [
+        ["a: stop proxy"],
+        ["b: stop web"],
+        ["c: stop db"],
+    ]
+
+
+@pytest.mark.parametrize(
+    ("fields", "waves"),
+    [
+        ({"dependencies": {}}, "cron db api web proxy"),
+        ({"dependencies": {"cron": ["db"], "db": ["cron"]}}, "cron db api web proxy"),
+        ({"members": [["api", "web"]]}, "cron,db api web proxy"),
+    ],
+    ids=["older record", "cycle", "members"],
+)
+def test_services_take_turns_unless_they_are_known_to_be_independent(shop, fields, waves):
+    deploy_tiers(shop)
+    for state in (states := survey(shop, [])[2]).values():
+        state.record["placement"] |= fields
+    assert " ".join(map(",".join, order.list_waves(states))) == waves
+
+
+def test_compose_stops_the_services_beside_one_that_its_files_lack(shop):
+    """Only Compose runs their `pre_stop`."""
+    write_services(shop, api={"image": "app"}, old={"image": "app"})
+    shop.up("--place=api=c --place=old=c")
+    write_services(shop, api={"image": "app"})
+    shop.up("")
+    api, ran_at_docker_stop = shop.find(shop.c, "api"), []
+    shop.c.engine.on_command = lambda words: words[0] == "stop" and ran_at_docker_stop.append(api.is_running)
+    assert run_stages(shop, [*plan_stop(*survey(shop, []), ())]) == [["c: stop api, old"]]
+    assert (ran_at_docker_stop, count_running(shop)) == ([False], 0)

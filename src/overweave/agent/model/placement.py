@@ -107,6 +107,7 @@ class Placement(TypedDict):
     last ``written``. That is 0 if a release without ``data`` has written it.
 
     - ``services``: their hosts, in the order in which the services start.
+    - ``dependencies``: the services that start before each. Earlier releases did not write them.
     - ``jobs``: the services that need no running container.
     - ``stateful``: the services that use a named volume or a folder to which one writes. Ask `keeps_data`.
     - ``network_owners``: for each service in the network namespace of another, that one.
@@ -134,6 +135,7 @@ class Placement(TypedDict):
     serial: int
     written: float
     services: dict[str, list[str]]
+    dependencies: dict[str, list[str]]
     jobs: list[str]
     stateful: list[str]
     network_owners: dict[str, str]

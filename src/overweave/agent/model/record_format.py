@@ -24,6 +24,7 @@ def make_empty_record() -> ProjectRecord:
         serial=0,
         written=0,
         services={},
+        dependencies={},
         jobs=[],
         stateful=[],
         network_owners={},

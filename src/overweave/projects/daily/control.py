@@ -32,13 +32,14 @@ from overweave.remote.steps.context import StepContext
 
 from .data_guard import require_valid_data
 from .members import SetHealth, examine_set, plan_stop_wait, survey_readiness
+from .order import list_waves
 
 WHY = "you have said so"
 
 
 @frozen
 class StartContainers(ServiceStep):
-    """Start or restart a service. Without ``seconds``, a later step waits for it."""
+    """Start or restart services. Without ``seconds``, a later step waits for them."""
 
     is_restart: bool
     seconds: float | None
@@ -48,12 +49,13 @@ class StartContainers(ServiceStep):
         return f"{'restart' if self.is_restart else 'start'} {', '.join(self.services)}"
 
     def run(self, context: StepContext) -> None:
-        (service,) = self.services
         # Docker gives another address to a container that is not pinned.
         publish_addresses(context, self.project, AddressScope())
         with self._hold_callers(context) as begin_holds:
             begin_holds(self.services)
-            self._call(context, start_containers, service, restarts=self.is_restart, seconds=self.seconds)
+            self._call(
+                context, start_containers, [*self.services], restarts=self.is_restart, seconds=self.seconds
+            )
         if self.holds.services:
             holding = Holding(context, self.project)
             holding.await_holds(COMING, choose_wait(self.seconds))
@@ -76,12 +78,7 @@ class KeepDown(ServiceStep):
 
 def _list_in_order(states: States, named: Collection[str]) -> list[str]:
     """Return the named services of a project, or all, in the order of their start."""
-    found = sorted({container.service for state in states.values() for container in state.containers})
-    return [
-        name
-        for name in dict.fromkeys((*find_placement(states)["services"], *found))
-        if name in named or not named
-    ]
+    return [name for wave in list_waves(states) for name in wave if name in named or not named]
 
 
 def _list_retried(session: Session, host: str, state: HostState) -> list[str]:
@@ -113,16 +110,25 @@ def plan_stop(session: Session, project: str, states: States, named: Collection[
     yield from plan_waits_before_stop(session, project, states, _list_in_order(states, named))
     retried = session.each(states, lambda host: _list_retried(session, host, states[host])).all()
     remote = RemoteProject(project)
-    for name in reversed(_list_in_order(states, named)):
+    for wave in reversed(list_waves(states)):
         steps: list[ServiceStep] = []
         for host, state in states.items():
-            containers = state.list_containers(name)
-            if ids := [c.id for c in containers if c.id in retried[host]]:
-                steps.append(KeepDown(host, "it would be started again", remote, [name], (), ids))
-            # A try may be under way.
-            if ids or any(c.state not in ("exited", "created") for c in containers):
-                steps.append(StopServices(host, WHY, remote, [name], state.list_running([name])))
-        yield Stage(name, tuple(steps))
+            stopped = []
+            for name in (name for name in wave if name in named or not named):
+                containers = state.list_containers(name)
+                if ids := [c.id for c in containers if c.id in retried[host]]:
+                    steps.append(KeepDown(host, "it would be started again", remote, [name], (), ids))
+                # A try may be under way.
+                if ids or any(c.state not in ("exited", "created") for c in containers):
+                    stopped.append(name)
+            if stopped:
+                steps.append(StopServices(host, WHY, remote, stopped, state.list_running(stopped)))
+        yield _make_stage(steps)
+
+
+def _make_stage(steps: Sequence[ServiceStep]) -> Stage:
+    """Return a stage whose title names the services of its steps."""
+    return Stage(", ".join(sorted({name for step in steps for name in step.services})), tuple(steps))
 
 
 def plan_start(
@@ -195,18 +201,19 @@ def _plan_stages(
     *,
     restarts: bool,
 ) -> Iterator[Stage]:
-    """Yield the stages of each service. A set has its turn with the first of its services."""
+    """Yield the stages of each wave. A set has its turn with the first of its services."""
     planner, sets = _StartPlanner(project, states, seconds, restarts), find_placement(states)["members"]
-    for name, hosts in starts.items():
-        services = [other for other in starts if other in find_set(sets, name)]
-        if not services:
-            yield from planner.plan_service(name, hosts)
-        elif name == services[0]:
-            chosen = [(service, host) for service in services for host in starts[service]]
+    for wave in list_waves(states):
+        due = [name for name in wave if name in starts]
+        yield from planner.plan_services({name: starts[name] for name in due if not find_set(sets, name)})
+        for name in due:
             fellows = find_set(sets, name)
-            found = examine_set(revise_health(session, project, states, [fellows] * restarts), fellows)
-            listening = survey_readiness(session, project, found.healthy, found.silent).listening
-            yield from planner.plan_set(chosen, found, listening)
+            services = [other for other in starts if other in fellows]
+            if services[:1] == [name]:
+                chosen = [(service, host) for service in services for host in starts[service]]
+                found = examine_set(revise_health(session, project, states, [fellows] * restarts), fellows)
+                listening = survey_readiness(session, project, found.healthy, found.silent).listening
+                yield from planner.plan_set(chosen, found, listening)
 
 
 @frozen
@@ -218,9 +225,17 @@ class _StartPlanner:
     seconds: float
     restarts: bool
 
-    def plan_service(self, name: str, hosts: Sequence[str]) -> list[Stage]:
-        steps = [self._make_start(name, host, self.seconds) for host in hosts]
-        return [Stage(name, (step,)) for step in steps] if self.restarts else [Stage(name, tuple(steps))]
+    def plan_services(self, starts: Mapping[str, Sequence[str]]) -> Iterator[Stage]:
+        """Yield the stages of services that don't depend on each other. In a restart, the hosts of each take
+        turns."""
+        turns = group_by_key(
+            (number if self.restarts else 0, (host, name))
+            for name, hosts in starts.items()
+            for number, host in enumerate(hosts)
+        )
+        for turn in turns.values():
+            by_host = group_by_key(turn).items()
+            yield _make_stage([self._make_start(names, host, self.seconds) for host, names in by_host])
 
     def plan_set(
         self, chosen: Sequence[Member], found: SetHealth, listening: Sequence[str]
@@ -241,7 +256,7 @@ class _StartPlanner:
             elif number:
                 yield Stage(name, (replace(wait, host=host, members=[*awaited]),))
             for service, hosts in group_by_key(turn).items():
-                yield Stage(service, tuple(self._make_start(service, own, None) for own in hosts))
+                yield Stage(service, tuple(self._make_start([service], own, None) for own in hosts))
             awaited += [member for member in turn if member not in awaited]
         name, host = turns[-1][0]
         yield Stage(name, (replace(wait, host=host, members=awaited),))
@@ -256,11 +271,13 @@ class _StartPlanner:
         running.sort(key=lambda member: member in found.healthy)
         return [turn for turn in (stopped, *([member] for member in running)) if turn]
 
-    def _make_start(self, name: str, host: str, seconds: float | None) -> StartContainers:
-        interrupted = self.states[host].list_running([name]) if self.restarts else ()
-        held = interrupted and choose_hold(find_placement(self.states), name, host, [host])
-        remote, holds = RemoteProject(self.project), HoldOrder([held] if held else (), DRAIN_SECONDS)
-        return StartContainers(host, WHY, remote, [name], interrupted, self.restarts, seconds, holds=holds)
+    def _make_start(self, names: list[str], host: str, seconds: float | None) -> StartContainers:
+        state, placement = self.states[host], find_placement(self.states)
+        running = [name for name in names if self.restarts and state.runs(name)]
+        held = (choose_hold(placement, name, host, [host]) for name in running)
+        remote, holds = RemoteProject(self.project), HoldOrder([*filter(None, held)], DRAIN_SECONDS)
+        interrupted = state.list_running(running)
+        return StartContainers(host, WHY, remote, names, interrupted, self.restarts, seconds, holds=holds)
 
 
 def list_followers(states: States, named: Collection[str]) -> set[str]:

@@ -16,6 +16,8 @@ from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
 from overweave.remote.steps.context import StepContext
 
+from .order import list_waves
+
 
 @frozen
 class RemoveOneOffs(ServiceStep):
@@ -71,23 +73,16 @@ def plan_down(
             running = tuple(container.name for container in own if container.is_running)
             removals.append(RemoveOneOffs(host, why, project, sorted({c.service for c in own}), running))
     yield Stage("one-off containers", tuple(removals))
-    found = sorted({container.service for state in states.values() for container in state.containers})
-    for service in reversed(dict.fromkeys((*placement["services"], *found))):
-        containers = {host: state.list_containers(service) for host, state in states.items()}
+    for wave in reversed(list_waves(states)):
+        present = {h: [name for name in wave if state.list_containers(name)] for h, state in states.items()}
         yield Stage(
-            service,
+            ", ".join(wave),
             tuple(
                 RemoveServices(
-                    host,
-                    why,
-                    project,
-                    [service],
-                    tuple(c.name for c in own if c.is_running),
-                    volumes=volumes,
-                    copied=None,
+                    host, why, project, names, states[host].list_running(names), volumes=volumes, copied=None
                 )
-                for host, own in containers.items()
-                if own
+                for host, names in present.items()
+                if names
             ),
         )
     if addressed := [host for host, state in states.items() if state.has_addresses]:

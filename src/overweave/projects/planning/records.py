@@ -63,6 +63,8 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         serial=last["serial"],
         written=last["written"] or intent.time,
         services=placed,
+        dependencies={name: needed for name, needed in last["dependencies"].items() if name in orphans}
+        | {name: sorted(bundle.services[name].dependencies) for name in hosts},
         jobs=sorted(
             jobs | (bundle.find_awaited(JOB_CONDITION) & hosts.keys()) | (orphans.keys() & last["jobs"])
         ),

@@ -12,6 +12,7 @@ from overweave.agent.project.addresses.pins import Pinner
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject, receive_input, run_program, send_output
 from overweave.agent.project.base.overrides import override_services
+from overweave.agent.project.base.state import get_label
 from overweave.agent.project.comparison.mending import clear_leftovers
 from overweave.agent.project.readiness.waiting import Expectation, await_container
 from overweave.agent.runtime.start_errors import redact_start_error
@@ -20,18 +21,21 @@ TIES = ("depends_on", "links", "volumes_from", "network_mode", "pid", "ipc")
 """The settings from which Compose takes dependencies. `compose start` has no --no-deps."""
 
 
-def start_containers(project: HostProject, service: str, restarts: bool, seconds: float | None) -> None:
-    """Start or restart a service's containers and no others. Wait for them, unless ``seconds`` is None."""
-    clear_leftovers(project, [service])
-    ids = [entry["Id"] for entry in project.list_entries([service])]
+def start_containers(
+    project: HostProject, services: list[str], restarts: bool, seconds: float | None
+) -> None:
+    """Start or restart these services' containers and no others. Wait for them, unless ``seconds`` is
+    None."""
+    clear_leftovers(project, services)
+    owners = {entry["Id"]: get_label(entry, "service") for entry in project.list_entries(services)}
     try:
-        _run_verb_unpinning(project, service, ids, restarts=restarts)
+        _run_verb_unpinning(project, services, restarts=restarts)
     except Failure as e:
-        raise _hide_secrets_of(project, ids, e) from None
+        raise _hide_secrets_of(project, [*owners], e) from None
     if seconds is None:
         return
-    role = JOB if service in project.record["placement"]["jobs"] else ""
-    for container_id in ids:
+    for container_id, service in owners.items():
+        role = JOB if service in project.record["placement"]["jobs"] else ""
         await_container(project, container_id, service, Expectation(role), seconds)
 
 
@@ -44,24 +48,27 @@ def _hide_secrets_of(project: HostProject, ids: list[str], failure: Failure) -> 
     return Failure(message, output, hint)
 
 
-def _run_verb_unpinning(project: HostProject, service: str, ids: list[str], *, restarts: bool) -> None:
+def _run_verb_unpinning(project: HostProject, services: list[str], *, restarts: bool) -> None:
     try:
-        _run_verb(project, service, ids, restarts=restarts)
+        _run_verb(project, services, restarts=restarts)
     except Failure:
-        if not Pinner(project).unpin_refused(project.list_entries([service])):
+        if not Pinner(project).unpin_refused(project.list_entries(services)):
             raise
-        _run_verb(project, service, ids, restarts=False)
+        # Compose gives up on all services when one fails, so the others may not have restarted.
+        _run_verb(project, services, restarts=restarts and len(services) > 1)
 
 
-def _run_verb(project: HostProject, service: str, ids: list[str], *, restarts: bool) -> None:
-    verb = "restart" if restarts else "start"
-    if service in json.loads(project.render_files()).get("services", ()):
-        # Unlike Docker, Compose runs the service's hooks.
-        with override_services(project, {service: [f"{key}: !reset null" for key in TIES]}) as variables:
-            command = (verb, *["--no-deps"] * restarts, "--", service)
-            project.run_compose(f"Compose can't {verb} {service}", *command, variables=variables)
-    else:
-        run_program(f"Docker can't {verb} {service}", "docker", verb, *ids)
+def _run_verb(project: HostProject, services: list[str], *, restarts: bool) -> None:
+    verb, defined = "restart" if restarts else "start", json.loads(project.render_files()).get("services", ())
+    if known := [name for name in services if name in defined]:
+        # Unlike Docker, Compose runs the services' hooks.
+        untied = {name: [f"{key}: !reset null" for key in TIES] for name in known}
+        with override_services(project, untied) as variables:
+            command = (verb, *["--no-deps"] * restarts, "--", *known)
+            project.run_compose(f"Compose can't {verb} {', '.join(known)}", *command, variables=variables)
+    if others := [name for name in services if name not in defined]:
+        ids = (entry["Id"] for entry in project.list_entries(others))
+        run_program(f"Docker can't {verb} {', '.join(others)}", "docker", verb, *ids)
 
 
 def send_container_files(project: HostProject, container: str, path: str, options: list[str]) -> None:

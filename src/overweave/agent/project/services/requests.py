@@ -224,7 +224,7 @@ def stop_services(project: HostProject, services: Sequence[str]) -> None:
     used, in_use = list_used_keys(project, services), list_used_keys(project, services, running=True)
     if os.path.isdir(project.record["folder"]):
         with contextlib.suppress(ChangedFile):
-            project.run_compose("", "stop", "--", *services)
+            _stop_with_compose(project, services)
     if ids := [entry["Id"] for entry in project.list_entries(services)]:
         run_program("the containers can't be stopped", "docker", "stop", *ids)
     # Also of a project that was started by hand: nothing else leads to the anonymous volumes of a removed
@@ -234,6 +234,15 @@ def stop_services(project: HostProject, services: Sequence[str]) -> None:
         observe_data(project, used)
         create_root()
         project.save_record()
+
+
+def _stop_with_compose(project: HostProject, services: Sequence[str]) -> None:
+    try:
+        project.run_compose("Compose can't stop them", "stop", "--", *services)
+    except Failure:
+        # It refuses all services if the files lack one, and the others may have hooks.
+        for service in services if services[1:] else ():
+            project.run_compose("", "stop", "--", service)
 
 
 def remove_services(
