@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import NoReturn, cast
 
 from overweave.core.frozen import frozen
@@ -31,15 +32,19 @@ def build_step_context(session: Session) -> StepContext:
         has no store."""
         return backend_of(session.fleet).store(session, at) or cast(KeyValue, _NoStore(session.fleet))
 
+    return replace(build_host_context(session), store=get_store(), agent=get_store)
+
+
+def build_host_context(session: Session) -> StepContext:
+    """Build the context for plans that work only on the hosts. It needs neither facts nor a backend."""
     return StepContext(
         session.hosts,
-        get_store(),
+        cast(KeyValue, _NoStore(session.fleet)),
         session.clock,
         session.cancel,
         session.progress,
         audit=session.audit,
         lock=session.lock.check,
-        agent=get_store,
         logs=session.fleet.store.logs,
         unstarted=session.unstarted,
         record=session.record,

@@ -7,14 +7,16 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
-from overweave.checks.gather import gather_facts
+from overweave.agent.project.health.engine import is_engine_prompt
 from overweave.core.frozen import frozen
 from overweave.fleet.session import Session
-from overweave.projects.change.held_releases import limit_holds
+from overweave.fleet.step_context import build_host_context
 from overweave.projects.daily.control import StartContainers, plan_start, plan_stop
 from overweave.projects.hosts.held import hide_held_containers
 from overweave.projects.steps.services import choose_wait
 from overweave.projects.survey.facts import States
+from overweave.projects.survey.remote import RemoteProject
+from overweave.remote.apply.run import apply
 from overweave.remote.steps import Plan, Stage, make_plan
 
 from .model import NO_AFTERCARE, Aftercare, Applied, Confirm, Details, OnePlan, Proposal
@@ -28,11 +30,21 @@ class ProjectsPlan(OnePlan[Details]):
 
     def apply(self, session: Session, proposal: Proposal[Details], confirm: Confirm) -> Applied[None]:
         if proposal.plan:
-            # Only the steps need the fleet's facts, so a dry run does not wait for them.
-            session.read_only(partial(gather_facts, session))
-        names = {step.project.name for step in proposal.plan.steps if isinstance(step, StartContainers)}
-        with limit_holds(session, names):
-            return super().apply(session, proposal, confirm)
+            _leave_out_hanging_hosts(session)
+            apply(proposal.plan, build_host_context(session))
+        return Applied(proposal.plan, None)
+
+
+def _leave_out_hanging_hosts(session: Session) -> None:
+    """Make sure that no step waits for an engine that lists its containers, and hangs otherwise. Only the
+    fleet's facts tell such an engine from a slow one, and they take longer than most plans."""
+    remote = RemoteProject("")
+    answers = session.each(session.hosts, lambda host: remote.call(session, host, is_engine_prompt))
+    if answers.errors or not all(answers.values.values()):
+        # Imported late: it brings all backends.
+        from overweave.checks.gather import gather_facts
+
+        session.read_only(partial(gather_facts, session))
 
 
 @frozen
@@ -100,6 +112,13 @@ class StartProjectServices(ControlServices):
     def plan_project(self, session: Session, name: str, states: States, named: list[str]) -> Iterable[Stage]:
         states = hide_held_containers(name, states, named)
         return plan_start(session, name, states, named, choose_wait(self.timeout), restarts=self.restarts)
+
+    def apply(self, session: Session, proposal: Proposal[None], confirm: Confirm) -> Applied[None]:
+        # Imported late: `stop` and `down` hold nobody.
+        from overweave.projects.change.held_releases import limit_holds
+
+        with limit_holds(session, {project for project, _ in proposal.aftercare.started}):
+            return super().apply(session, proposal, confirm)
 
     def choose_aftercare(self, plan: Plan) -> Aftercare:
         """Visit the sites. The steps publish the addresses themselves."""
