@@ -1,16 +1,13 @@
-"""Lets Compose start and restart a project's containers as they are, and copy files into and out of them."""
+"""Lets Compose start and restart a project's containers as they are."""
 
 from __future__ import annotations
 
 import json
-import os
-import tempfile
 
 from overweave.agent.model.needs import JOB
-from overweave.agent.model.placement import STATE_FOLDER
 from overweave.agent.project.addresses.pins import Pinner
 from overweave.agent.project.base.frames import Failure
-from overweave.agent.project.base.host_project import HostProject, receive_input, run_program, send_output
+from overweave.agent.project.base.host_project import HostProject, run_program
 from overweave.agent.project.base.overrides import override_services
 from overweave.agent.project.base.state import get_label
 from overweave.agent.project.comparison.mending import clear_leftovers
@@ -69,18 +66,3 @@ def _run_verb(project: HostProject, services: list[str], *, restarts: bool) -> N
     if others := [name for name in services if name not in defined]:
         ids = (entry["Id"] for entry in project.list_entries(others))
         run_program(f"Docker can't {verb} {', '.join(others)}", "docker", verb, *ids)
-
-
-def send_container_files(project: HostProject, container: str, path: str, options: list[str]) -> None:
-    send_output(f"{path} can't be copied", "docker", "cp", *options, f"{container}:{path}", "-")
-
-
-def receive_container_files(
-    project: HostProject, containers: list[str], source: str, target: str, options: list[str]
-) -> None:
-    """Unpack the tool's archive, and copy its ``source`` into the containers; the whole archive for "-"."""
-    with tempfile.TemporaryDirectory(dir=STATE_FOLDER if os.path.isdir(STATE_FOLDER) else None) as folder:
-        receive_input("the files can't be unpacked", "tar", "--numeric-owner", "-xpf", "-", "-C", folder)
-        for container in containers:
-            path = f"{folder}/{'.' if source == '-' else source}"
-            run_program(f"{target} can't be written", "docker", "cp", *options, path, f"{container}:{target}")
