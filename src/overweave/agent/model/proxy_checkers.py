@@ -22,17 +22,18 @@ class Checker(NamedTuple):
     launchers: tuple[str, ...]
     option: str
     usual_test: tuple[str, ...]
-    complaint: str
+    complaint: re.Pattern[str]
     verb: str = ""
 
 
 def _make_nginx_checker(program: str) -> Checker:
-    return Checker((program,), "-t", (program, "-t"), r"\[emerg\] (?:\d+#\d+: )?(.*)")
+    return Checker((program,), "-t", (program, "-t"), re.compile(r"\[emerg\] (?:\d+#\d+: )?(.*)"))
 
 
 def _make_apache_checker(control: str) -> Checker:
     launchers = ("httpd", "httpd-foreground", "apachectl", "apache2", "apache2-foreground", "apache2ctl")
-    return Checker(launchers, "-t", (control, "-t"), r"^(?:AH\d+: .*:\n.*|.*Syntax error on line.*)")
+    complaint = re.compile(r"(?m)^(?:AH\d+: .*:\n.*|\w+: Syntax error on line.*)")
+    return Checker(launchers, "-t", (control, "-t"), complaint)
 
 
 CHECKERS = {
@@ -41,13 +42,13 @@ CHECKERS = {
         ("haproxy",),
         "-c",
         ("haproxy", "-c", "-f", "/usr/local/etc/haproxy/haproxy.cfg"),
-        r"^\[ALERT\].*?\) : (.*)",
+        re.compile(r"(?m)^\[ALERT\].{0,40}?\) : (.*)"),
     ),
     "caddy": Checker(
         ("caddy",),
         "validate",
         ("caddy", "validate", "--config", "/etc/caddy/Caddyfile"),
-        r"^Error: .*",
+        re.compile(r"(?m)^Error: .*"),
         "run",
     ),
     "httpd": _make_apache_checker("httpd"),
@@ -112,7 +113,7 @@ def _turn_into_test(checker: Checker, words: Sequence[str]) -> list[str]:
 
 
 def find_complaint(program: str, output: str) -> str:
-    return "\n".join(dict.fromkeys(re.findall(CHECKERS[program].complaint, output, re.MULTILINE)))
+    return "\n".join(dict.fromkeys(CHECKERS[program].complaint.findall(output)))
 
 
 def may_come(name: str, project: str, coming: Collection[str]) -> bool:
