@@ -33,6 +33,7 @@ from overweave.inventory.compose.text import ComposeError
 from overweave.inventory.compose.variables import UnsetVariable
 from overweave.projects.change.kinds import UpRequest, for_up
 from overweave.projects.change.model import Checkout, Instructions
+from overweave.projects.survey.remote import start_programs
 
 from .deploy import PLAN_OPTIONS
 
@@ -130,7 +131,7 @@ def up(
             e.hint += "\n  -> if it runs on a host, `overweave up --fetch-files` copies its files from there"
         raise
     checkouts = [found for found in change.projects if isinstance(found, Checkout)]
-    with start_run(c, options, progress, imports=LATER_MODULES) as run:
+    with start_run(c, options, progress, imports=LATER_MODULES, begin=start_programs) as run:
         run.note_projects(tuple(found.bundle.summary for found in checkouts))
         if not (outcome := perform_change(run, change)):
             return

@@ -25,7 +25,7 @@ from .session import add_given_key, prompt_yes_no
 
 def has_inventory(c: FleetContext, file: str | None) -> bool:
     """Return whether the command's hosts come from an inventory."""
-    return bool(fleet.read_inventory(c.host_names, file, may_be_lab=not c.own_ssh_config).fleet)
+    return bool(fleet.read_inventory(c.host_names, file, may_be_lab=not c.own_ssh_config, recalls=True).fleet)
 
 
 def offer_inventory(c: FleetContext, run: TaskRun, sources: Sequence[ComposeSource], *, save: bool) -> None:
