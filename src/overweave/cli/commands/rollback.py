@@ -22,6 +22,7 @@ from overweave.cli.report.containers import list_rows
 from overweave.core.errors import UsageError
 from overweave.projects.change.kinds import for_rollback
 from overweave.projects.change.model import Instructions
+from overweave.projects.survey.remote import start_programs
 
 
 @cluster_task(
@@ -58,7 +59,7 @@ def rollback(
 
     Example: overweave rollback web
     """
-    with start_run(c, options) as run:
+    with start_run(c, options, imports=["overweave.operations.change"], begin=start_programs) as run:
         selection = Selection(compose, project, env_file)
         named, to = _take_release_number(run, selection, service or (), to)
         survey = survey_releases(run, find_projects(run, selection, named), selection)
