@@ -17,7 +17,7 @@ from overweave.agent.project.base.exposed_files import ChangedFile
 from overweave.agent.project.base.frames import NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import HostProject, create_root, run_program
 from overweave.agent.project.base.records import remove_records
-from overweave.agent.project.base.state import get_label
+from overweave.agent.project.base.state import STOPPED, get_label
 from overweave.agent.project.comparison.comparer import list_surplus
 from overweave.agent.project.comparison.mending import clear_leftovers, find_broken_services
 from overweave.agent.project.comparison.recording import Definitions, record_shapes
@@ -225,7 +225,9 @@ def stop_services(project: HostProject, services: Sequence[str]) -> None:
     if os.path.isdir(project.record["folder"]):
         with contextlib.suppress(ChangedFile):
             _stop_with_compose(project, services)
-    if ids := [entry["Id"] for entry in project.list_entries(services)]:
+    # Unlike the list, an inspection waits for a start that is under way.
+    found = (project.engine.get(f"/containers/{e['Id']}/json") for e in project.list_entries(services))
+    if ids := [c["Id"] for c in found if c and c["State"]["Status"] not in STOPPED]:
         run_program("the containers can't be stopped", "docker", "stop", *ids)
     # Also of a project that was started by hand: nothing else leads to the anonymous volumes of a removed
     # container.
