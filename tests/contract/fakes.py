@@ -267,7 +267,7 @@ class FakeEngine(FakeSwarmMixin):
         with self._call("reading the engine's version"):
             return {"Version": "20.10.5+dfsg1", "ApiVersion": "1.41"}
 
-    def read_ahead(self, *methods):
+    def read_ahead(self, *methods, containers=()):
         return nullcontext()
 
     def info(self):

@@ -535,3 +535,12 @@ def test_swarm_manager_issues_join_tokens_and_rejects_invalid_node_changes(swarm
     )
     with expect_engine_error(400, f"removing the node {node.id}: {message}"):
         engine.remove_node(node.id)
+
+
+def test_containers_that_are_read_ahead_keep_their_answers_beside_a_missing_one(place, engine):
+    ids = {name: engine.create_container(name, make_container_spec(place)) for name in ("one", "two")}
+    with engine.read_ahead(containers=["one", "gone", "two"]):
+        assert engine.container("one")["Id"] == ids["one"]
+        with expect_engine_error(404, "inspecting container gone"):
+            engine.container("gone")
+        assert engine.container("two")["Id"] == ids["two"]

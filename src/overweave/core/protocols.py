@@ -83,8 +83,9 @@ class Stream(Protocol):
 class EngineReader(Protocol):
     """The read-only half of the engine API. Objects have the form that the engine documents."""
 
-    def read_ahead(self, *methods: str) -> AbstractContextManager[None]:
-        """Return a context in which these methods, called in this order, take one round trip together."""
+    def read_ahead(self, *methods: str, containers: Sequence[str] = ()) -> AbstractContextManager[None]:
+        """Return a context in which these methods, called in this order, take one round trip together. So
+        does `container` for these ``containers``, after them."""
 
     def version(self) -> Json:
         """Return the answer to Docker's ``GET /version``."""

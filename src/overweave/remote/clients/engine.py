@@ -45,6 +45,10 @@ PATHS = {
 """The path of each method that `EngineApi.read_ahead` takes."""
 
 
+def _locate_container(name: str) -> str:
+    return f"/containers/{quote(name, safe='')}/json"
+
+
 class EngineApi:
     """A client of the Docker Engine API over a stream. The first call connects, and negotiates the API
     version. With ``is_dry_run``, it only reads."""
@@ -66,11 +70,13 @@ class EngineApi:
         self._own = threading.local()
 
     @contextlib.contextmanager
-    def read_ahead(self, *methods: str) -> Iterator[None]:
-        """Send the requests of these methods together, if the block calls them in this order."""
+    def read_ahead(self, *methods: str, containers: Sequence[str] = ()) -> Iterator[None]:
+        """Send the requests of these methods together, if the block calls them in this order, and then
+        inspects the ``containers``."""
         from .pipeline import Pipeline
 
-        with contextlib.closing(Pipeline(PATHS[method] for method in methods)) as self._own.pipeline:
+        paths = (*(PATHS[method] for method in methods), *map(_locate_container, containers))
+        with contextlib.closing(Pipeline(paths)) as self._own.pipeline:
             yield
 
     def _read(self, client: DockerStreamClient, method: str) -> Json:
@@ -130,6 +136,9 @@ class EngineApi:
     def container(self, name: str) -> Json:
         """Inspect a container by its name or ID."""
         with self._api_call(f"inspecting container {name}") as client:
+            pipeline = getattr(self._own, "pipeline", None)
+            if pipeline and pipeline.is_next(path := _locate_container(name)):
+                return client.get_json(path, pipeline)
             return client.inspect_container(name)
 
     def images(self) -> list[Json]:

@@ -188,7 +188,7 @@ def fetch_engine_facts(engine: EngineReader) -> Engine:
     return Engine(
         running=True,
         version=get_text_at(info, "ServerVersion"),
-        containers=tuple(_parse_container(c, engine, images) for c in containers),
+        containers=_mark_self_removing(engine, [_parse_container(c, images) for c in containers]),
         images=frozenset(images),
         volumes=frozenset(require_text(volume["Name"]) for volume in volumes),
         networks=tuple(parse_network(n) for n in networks),
@@ -205,10 +205,9 @@ def fetch_engine_facts(engine: EngineReader) -> Engine:
     )
 
 
-def _parse_container(raw: Json, engine: EngineReader, images: dict[str, str]) -> Container:
-    """Parse an entry of the list of containers. A user's running container is also inspected, to see whether
-    it removes itself."""
-    container = Container(
+def _parse_container(raw: Json, images: dict[str, str]) -> Container:
+    """Parse an entry of the list of containers."""
+    return Container(
         name=pick_primary_name(raw.get("Names")),
         image=resolve_image_name(get_text_at(raw, "Image"), get_text_at(raw, "ImageID"), images),
         running=raw.get("State") == "running",
@@ -231,11 +230,15 @@ def _parse_container(raw: Json, engine: EngineReader, images: dict[str, str]) ->
             if mount.get("RW")
         ),
     )
-    if not (container.running or container.paused) or MANAGED_LABELS & container.labels.keys():
-        return container
-    # The list of containers does not say this. Inspecting one takes 2 ms.
-    details = call_ignoring_404(engine.container, container.name) or {}
-    return replace(container, removes_itself=get_nested(details, "HostConfig", "AutoRemove") is True)
+
+
+def _mark_self_removing(engine: EngineReader, containers: list[Container]) -> tuple[Container, ...]:
+    """Inspect the user's running containers, since their list does not say whether one removes itself."""
+    names = [c.name for c in containers if (c.running or c.paused) and not MANAGED_LABELS & c.labels.keys()]
+    with engine.read_ahead(containers=names):
+        details = {name: call_ignoring_404(engine.container, name) or {} for name in names}
+    removing = {name for name in names if get_nested(details[name], "HostConfig", "AutoRemove") is True}
+    return tuple(replace(c, removes_itself=True) if c.name in removing else c for c in containers)
 
 
 def parse_images(listed: object) -> dict[str, str]:

@@ -34,7 +34,7 @@ class CannedEngine:
     def container(self, name):
         return self._container[name]
 
-    def read_ahead(self, *methods):
+    def read_ahead(self, *methods, containers=()):
         return contextlib.nullcontext()
 
     def info(self):

@@ -28,7 +28,7 @@ class CannedEngine:
     def __init__(self, said):
         self._said = said
 
-    def read_ahead(self, *methods):
+    def read_ahead(self, *methods, containers=()):
         return contextlib.nullcontext()
 
     def __getattr__(self, call):
