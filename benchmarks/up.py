@@ -78,7 +78,7 @@ def _compare_daily_runs(project: Project) -> list[Target]:
         must(host, "docker", "compose", "-p", "script", "down")
     return [
         Target("one changed variable, against the script", 1.2, "x", changed / script),
-        Target("nothing to do, against the script", 0.6, "x", idle / idle_script),
+        Target("nothing to do, against the script", 0.5, "x", idle / idle_script),
     ]
 
 
