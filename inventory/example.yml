@@ -175,6 +175,9 @@ compose:
     detours:                  # Corrects who is led away from a replica that fails: docs/addresses.md.
       clients: [api]          # These services may reach any replica, although they are no proxies.
       except: [cache]         # No call of these services is led to another replica, and they get no detours.
+    holds:                    # `false` lets calls fail at once, instead of waiting, while a service of the project
+                              # stops and starts: docs/releases.md.
+      except: [cache]         # Only the calls of these services don't wait.
     visits:                   # Lists up to 50 requests that must pass: docs/visits.md. `false` turns all visits of the
                               # project off, also the automatic ones.
       - url: https://shop.example.com/health  # The port is a published one. The name is sent to it, and never looked

@@ -209,7 +209,7 @@ def test_slow_worker_keeps_no_server_of_its_host_down(bed, backend):
     (site := Site(bed, "site")).start(backend, files, *site.place(worker=2))
     site.write_versions(1, 2)
     with site.expect_restarts("admin@2", "worker@2"):
-        assert "to start admin first: a `healthcheck:`" in site.up().ok().out
+        assert "--verbose says how to start admin first" in site.up().ok().out
     template = """'{{.Action}} {{index .Actor.Attributes "com.docker.compose.service"}}'"""
     order = site.on(2, f"docker events --since 5m --until 0s -f event=start -f event=die --format {template}")
     lines = [line for line in order.splitlines() if line.endswith(("admin", "worker"))]

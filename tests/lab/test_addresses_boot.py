@@ -237,10 +237,7 @@ def test_services_keep_their_addresses_with_a_cluster_store(tmp_path):
         shop.assert_outside_dockers_range()
         first = shop.list_addresses()
         report = shop.update()
-        assert (" first: a `healthcheck:`" in report, "without downtime" in report) == (
-            True,
-            False,
-        )
+        assert ("stopped first: " in report, "without downtime" in report) == (True, False)
         assert shop.list_addresses() == first
         shop.survive(
             {

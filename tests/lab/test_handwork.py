@@ -71,7 +71,7 @@ def start_shop(bed, backend):
     shop.on(2, "touch /srv/state/schema")
     with shop.expect_restarts("web@2"):
         second = shop.up().ok()
-    assert not re.search("restarted|down for a moment", read_text(second))
+    assert not re.search("restarted|down for a moment|stopped first", read_text(second))
     assert (list_findings(shop), read_mac(shop)) == ([], MAC)
     return shop
 

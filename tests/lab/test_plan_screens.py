@@ -165,9 +165,9 @@ def test_printed_lines_give_a_vendors_service_an_update_without_downtime(fleet):
     blog.up().ok()
     blog.on(1, "docker exec wp-app sh -c 'echo kept | tee /www/uploads/a > /www/plugins/b'")
     blog.write_versions(2, 1)
-    plan = read_words(blog.up("--dry-run"))
+    plan = read_words(blog.up("--dry-run", "--verbose"))
     assert (
-        "down for a moment: wordpress (it has a `container_name`, publishes a fixed port, has an anonymous "
+        "stopped first: wordpress (it has a `container_name`, publishes a fixed port, has an anonymous "
         "volume, has data and has no health check)"
     ) in plan
 

@@ -118,7 +118,7 @@ def test_services_that_stop_first_are_restored_also_with_data(hosts):
     )
     failed = shop.up()
     assert (
-        "down for a moment: db (it has data and has no health check), web (it publishes a fixed port and "
+        "stopped first: db (it has data and has no health check), web (it publishes a fixed port and "
         "has no health check)"
     ) in " ".join(failed.out.split())
     assert "no such table" in failed.said

@@ -72,7 +72,7 @@ def test_written_files_outlast_an_edit_a_mending_a_spread_and_a_drain(tmp_path, 
 
         shop.write({"app.conf": "two"})
         said = " ".join(shop.up().ok().out.split())
-        assert "down for a moment: app (it keeps what it has written, such as /app/notes.sqlite)" in said
+        assert "stopped first: app (it keeps what it has written, such as /app/notes.sqlite)" in said
         assert "updated without downtime: web" in said
         assert {name for name, _ in before.items() - list_ids(shop).items()} == {"web@1"}
         assert run_in(shop, 1, "app", f"{DESCRIBE}; cat app/app.conf") == f"{written}two"
@@ -117,7 +117,7 @@ def test_scheduler_stops_before_it_starts_on_another_host(tmp_path, backend):
         note_events()
         shop.up("--spread").ok()
         note_events()
-        assert "down for a moment: beat" in shop.up(*shop.place(beat=3)).ok().out
+        assert "stopped first: beat" in shop.up(*shop.place(beat=3)).ok().out
         for words in ((), ("--undo",)):
             note_events()
             bed.run("drain", third, *words, *shop.hosts, "--yes").ok()

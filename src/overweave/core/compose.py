@@ -44,6 +44,15 @@ class ListedDetours:
 
 
 @frozen
+class DeclinedHolds:
+    """What an entry of the inventory says about holds: no caller of the ``exceptions`` waits, and none at all
+    if it ``is_off``."""
+
+    exceptions: tuple[str, ...] = ()
+    is_off: bool = False
+
+
+@frozen
 class ComposeSource:
     """The files of one project, and the options with which `docker compose` reads them.
 
@@ -65,6 +74,8 @@ class ComposeSource:
     members: ListedMembers | None = field(default=None, compare=False)
     """None as for ``visits``."""
     detours: ListedDetours | None = field(default=None, compare=False)
+    """None as for ``visits``."""
+    holds: DeclinedHolds | None = field(default=None, compare=False)
     """None as for ``visits``."""
     is_named_by_user: bool = field(default=False, compare=False)
     """-p, the shell or this run's env file gives the project another name than it would have had."""

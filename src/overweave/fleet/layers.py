@@ -39,7 +39,7 @@ CHECKS_BY_LAYER = {
     Layer.TUNNEL: "tunnel",
     Layer.CONTROL: "endpoints gossip nodes routed store swarm engines.store addresses.free addresses.use",
     Layer.DATA: "containers network networks placement rows vxlan pairs.loss pairs.mtu pairs.round-trip",
-    Layer.NAMES: "addresses.translation endpoints.aliases proxy socket visits",
+    Layer.NAMES: "addresses.hold addresses.translation endpoints.aliases proxy socket visits",
 }
 """The checks of each layer, by their whole name or by the part before the dot."""
 OVERLAY_OUTAGE = Outage.CONTROL | Outage.DATA

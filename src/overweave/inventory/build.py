@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from overweave.core import model
-from overweave.core.compose import ComposeSource, ListedDetours, ListedMembers
+from overweave.core.compose import ComposeSource, DeclinedHolds, ListedDetours, ListedMembers
 from overweave.core.errors import InventoryError
 from overweave.core.model import (
     CONSUL,
@@ -30,7 +30,7 @@ from .hosts_option import split_ssh_target
 from .monitor import build_monitor
 from .networks import build_wanted_networks, refuse_unknown_hosts
 from .policy import build_policy
-from .schema import GivenArchive, GivenInventory, GivenProject, GivenTunnel
+from .schema import GivenArchive, GivenInventory, GivenProject, GivenTunnel, NoHolds
 from .store import GivenStore
 from .values import refuse_unsupported_encryption
 
@@ -120,6 +120,7 @@ def _build_compose_source(project: GivenProject, folder: Path) -> ComposeSource:
         build_visits(project.visits),
         _build_members(project),
         _build_detours(project),
+        DeclinedHolds(tuple(project.holds.except_), is_off=isinstance(project.holds, NoHolds)),
     )
 
 

@@ -33,7 +33,7 @@ from .monitor import FlagOrMonitor
 from .networks import GivenNetwork
 from .policy import GivenRule, require_rule_list
 from .store import GivenStore
-from .values import read_choice, read_word, wrap_scalar_in_list
+from .values import read_choice, read_flag, read_word, wrap_scalar_in_list
 
 
 def parse_underlay(value: object) -> object:
@@ -152,6 +152,25 @@ class GivenDetours(Model):
     except_: _Names = Field([], alias="except")
 
 
+class GivenHolds(Model):
+    """A project's ``holds``: the services whose callers don't wait."""
+
+    except_: _Names = Field([], alias="except")
+
+
+class NoHolds(GivenHolds):
+    """The parsed form of ``holds: false``."""
+
+
+def _read_holds(value: object) -> object:
+    """Accept a flag in place of the mapping."""
+    flag = value if isinstance(value, dict | list) else read_flag(value)
+    return ({} if flag else NoHolds.model_validate({})) if isinstance(flag, bool) else value
+
+
+_Holds = Annotated[GivenHolds, BeforeValidator(_read_holds, json_schema_input_type=bool | GivenHolds)]
+
+
 class GivenProject(Model):
     """An entry of the inventory's ``compose``: a project's files, and the options that Compose gets."""
 
@@ -164,6 +183,7 @@ class GivenProject(Model):
     separate_data: _Names = []
     members: list[_Names | GivenNonMembers] = []
     detours: GivenDetours = GivenDetours.model_validate({})
+    holds: _Holds = GivenHolds.model_validate({})
     visits: GivenVisits = []
     place: dict[
         Name,

@@ -22,6 +22,7 @@ import struct
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.holds import LEASE_SECONDS, HeldPort
+from overweave.agent.model.labels import HOLD_TABLES
 
 from .address_tables import (
     DELETE_TABLE,
@@ -64,7 +65,7 @@ from .sockets import get_address_family
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-TABLE_PREFIX, HELD = "overweave.holds.", b"held\0"
+HELD = b"held\0"
 CLIENT_CHAINS = ((b"calls\0", OUTPUT, -90),)
 HOST_CHAINS = ((b"calls\0", OUTPUT, -300), (b"arrivals\0", PREROUTING, -300))
 SYN, ACK = 0x02, 0x10
@@ -76,8 +77,8 @@ def read_holds() -> dict[str, list[HeldPort]]:
     """Return what is held, by project. One whose holds have expired has an empty list."""
     found: dict[str, list[HeldPort]] = {}
     with open_netlink_socket(NETFILTER) as sock:
-        for family, project in list_tables(sock, TABLE_PREFIX):
-            elements = read_elements(sock, pack_table(family, TABLE_PREFIX + project), HELD)
+        for family, project in list_tables(sock, HOLD_TABLES):
+            elements = read_elements(sock, pack_table(family, HOLD_TABLES + project), HELD)
             found.setdefault(project, []).extend(map(_parse_element, elements))
     return found
 
@@ -109,10 +110,10 @@ def _expand(address: str, local: Iterable[str]) -> list[str]:
 
 def _write_holds(project: str, wanted: Sequence[HeldPort], chains: Sequence[tuple[bytes, int, int]]) -> None:
     with open_netlink_socket(NETFILTER) as sock:
-        present = {family for family, name in list_tables(sock, TABLE_PREFIX) if name == project}
+        present = {family for family, name in list_tables(sock, HOLD_TABLES) if name == project}
     changes: list[tuple[int, bytes, int]] = []
     for family in LAYOUTS:
-        table = pack_table(family, TABLE_PREFIX + project)
+        table = pack_table(family, HOLD_TABLES + project)
         # The longest of a port's holds comes last, and counts.
         own = {held[:2]: held for held in sorted(wanted) if get_address_family(held.address) == family}
         if own:

@@ -18,3 +18,5 @@ ROUTED_LABEL = "io.overweave.routed"
 SWARM_TASK_LABEL = "com.docker.swarm.task.id"
 """The label of a container that a swarm created. The swarm replaces it by itself, and an old one that is
 started again would run beside the new one."""
+HOLD_TABLES = "overweave.holds."
+"""How the names of the nftables tables begin that make callers wait."""

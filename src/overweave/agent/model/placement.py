@@ -121,6 +121,7 @@ class Placement(TypedDict):
       ``named_members`` have the names that go with their numbers.
     - ``detour_clients``, ``detour_exceptions``: what the inventory lists under `detours`.
     - ``detoured``: the services whose detours a plan has named. Earlier releases named none.
+    - ``declines_holds``, ``hold_exceptions``: what the inventory says under `holds`.
     - ``builders``: the hosts that the user has chosen for builds.
     - ``published``: by service with `build:` and no `pull_policy`, the name of the image that it has taken
       without a build, and a digest of its sources at that time.
@@ -152,6 +153,8 @@ class Placement(TypedDict):
     detour_clients: list[str]
     detour_exceptions: list[str]
     detoured: list[str]
+    declines_holds: bool
+    hold_exceptions: list[str]
     builders: list[str]
     published: dict[str, list[str]]
     is_down: bool

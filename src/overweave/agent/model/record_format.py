@@ -41,6 +41,8 @@ def make_empty_record() -> ProjectRecord:
         detour_clients=[],
         detour_exceptions=[],
         detoured=[],
+        declines_holds=False,
+        hold_exceptions=[],
         builders=[],
         published={},
         is_down=False,

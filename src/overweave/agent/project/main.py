@@ -60,6 +60,7 @@ from overweave.agent.project.files.saved_contents import replace_links
 from overweave.agent.project.files.scratch import resolve_files, verify_files
 from overweave.agent.project.files.shipping import compare_files, copy_files, delete_unused_files
 from overweave.agent.project.health.engine import is_engine_prompt
+from overweave.agent.project.holds.callees import survey_callees
 from overweave.agent.project.holds.quiet import await_quiet
 from overweave.agent.project.holds.servers import describe_servers, examine_servers
 from overweave.agent.project.images.archives import send_image
@@ -117,6 +118,7 @@ READING: tuple[Any, ...] = (
     describe_readiness,
     list_failing_containers,
     survey_silence,
+    survey_callees,
     visit_sites,
     is_engine_prompt,
     list_logging,

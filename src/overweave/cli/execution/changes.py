@@ -26,6 +26,7 @@ from overweave.remote.steps import Plan
 from overweave.remote.steps.packages import list_docker_install_hosts
 
 from .copies import explain_copies
+from .holds import list_ended_holds, report_holds_on_failure
 from .operations import ask_question
 from .options import CHANGING, exit_unless
 from .projects import UPDATE_HELP, Selection, choose_sources
@@ -81,7 +82,10 @@ def perform_change(run: TaskRun, change: Change) -> Outcome[PlannedChange, Chang
     who = describe_current_run(run.options.task).who
     while True:
         try:
-            with read_change(run.session, change, who, describe_stranded) as operation:
+            with (
+                report_holds_on_failure(run),
+                read_change(run.session, change, who, describe_stranded) as operation,
+            ):
                 outcome = run_operation(run.session, operation, _ChangeDialogue(run))
             break
         except (Refused, FleetError) as e:
@@ -186,11 +190,12 @@ def report_outcome(
     has the ``fields``. Exits if the networks' proof has failed."""
     from overweave.cli.report import data, text
     from overweave.cli.report.check import check_data, check_text
+    from overweave.cli.report.holds import ended_holds_to_json, render_ended_holds
     from overweave.cli.report.projects import placements_to_json, render_outcomes
     from overweave.cli.report.site_addresses import addresses_to_json, render_addresses, render_other_ports
 
     result, proof = outcome.applied.result, outcome.proof
-    verdict = result.verdict
+    verdict, holds = result.verdict, list_ended_holds(run)
     visits = verdict.visits if verdict else {}
     report = build_json_report(
         kind,
@@ -198,6 +203,7 @@ def report_outcome(
         placements=placements_to_json(result.planned.projects),
         **data.applied_plan_to_json(outcome.applied.plan, proof, run.progress.seconds),
         outcomes=result.services,
+        holds=ended_holds_to_json(holds),
         addresses=addresses_to_json(result.services, visits),
         check=verdict and check_data.verdict_to_json(verdict),
     )
@@ -211,4 +217,5 @@ def report_outcome(
         *render_other_ports(result.planned.projects, visits, host_addresses),
         *render_addresses(result.services, visits),
     )
-    run.show(Group(*shown, *render_outcomes(result.services), *map(Text, lines), *addresses), report)
+    outcomes = (*render_outcomes(result.services), *render_ended_holds(holds))
+    run.show(Group(*shown, *outcomes, *map(Text, lines), *addresses), report)

@@ -3,17 +3,27 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Mapping
 from functools import partial
 
 from rich.console import Group, RenderableType
 from rich.text import Text
 
 from overweave.cli.report import data as report_data
+from overweave.cli.report.holds import (
+    ended_holds_to_json,
+    outlook_to_json,
+    render_ended_holds,
+    render_outlook,
+)
 from overweave.cli.report.serialise import build_json_report
 from overweave.operations.model import Proposal
 from overweave.operations.services import ControlServices, StartProjectServices, StopProjectServices
+from overweave.projects.daily.holds import foresee_restarts
+from overweave.projects.planning.holds import HoldOutlook
 
-from .operations import perform_operation
+from .holds import list_ended_holds, report_holds_on_failure
+from .operations import perform_operation, proposal_to_json
 from .projects import Selection
 from .runner import TaskRun
 from .running_projects import find_projects
@@ -37,22 +47,42 @@ def start_services(
 
 
 def _control_services(run: TaskRun, operation: ControlServices) -> None:
-    if not (outcome := perform_operation(run, operation, partial(_render_control, run))):
+    preview = _Preview(run)
+    with report_holds_on_failure(run):
+        outcome = perform_operation(run, operation, preview.render, preview.to_json)
+    if not outcome:
         return
     if not (plan := outcome.applied.plan):
         run.show(run.render_plan(plan), report_data.plan(plan))
         return
     changed = ", ".join(dict.fromkeys(stage.title for stage in plan.stages))
-    applied = report_data.applied_plan_to_json(plan, None, run.progress.seconds)
+    applied, holds = report_data.applied_plan_to_json(plan, None, run.progress.seconds), list_ended_holds(run)
     run.show(
-        Text(f"{operation.participle} {changed}"),
-        build_json_report(run.options.task, **applied, findings=outcome.findings),
+        Group(*render_ended_holds(holds), Text(f"{operation.participle} {changed}")),
+        build_json_report(
+            run.options.task, **applied, findings=outcome.findings, holds=ended_holds_to_json(holds)
+        ),
     )
 
 
-def _render_control(run: TaskRun, proposal: Proposal[None]) -> RenderableType:
-    """Render the plan only for a dry run, or before a question."""
-    return run.render_plan(proposal.plan) if run.session.is_dry_run or proposal.statement else Group()
+class _Preview:
+    """Shows a plan only for a dry run, or before a question. A restart's says whose callers wait."""
+
+    def __init__(self, run: TaskRun) -> None:
+        self._run = run
+        self._outlooks: dict[str, HoldOutlook] = {}
+
+    def render(self, proposal: Proposal[None]) -> RenderableType:
+        if not (self._run.session.is_dry_run or proposal.statement):
+            return Group()
+        self._outlooks = foresee_restarts(self._run.session, proposal.plan)
+        lines = (line for outlook in self._outlooks.values() for line in render_outlook(outlook))
+        return Group(self._run.render_plan(proposal.plan), *lines)
+
+    def to_json(self, proposal: Proposal[None]) -> Mapping[str, object]:
+        """Return the report of the proposal that was rendered last."""
+        projects = [{"project": name, "holds": outlook_to_json(own)} for name, own in self._outlooks.items()]
+        return {**proposal_to_json(proposal), **({"placements": projects} if projects else {})}
 
 
 def hold_services(run: TaskRun, selection: Selection, services: tuple[str, ...]) -> None:

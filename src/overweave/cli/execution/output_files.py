@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -43,11 +43,13 @@ class PendingReports:
     - ``files``: the files' paths, by the name of the command-line option that asked for them.
     - ``fleet``: the fleet that those fallback reports describe; None if it is not known.
     - ``note``: the reason to report if the task ended without an error.
+    - ``values``: further keys of the JSON report.
     """
 
     files: dict[str, str]
     fleet: Fleet | None = None
     note: str = "the task had nothing to report"
+    values: dict[str, Any] = field(default_factory=dict)
 
 
 PENDING_REPORTS: ContextVar[PendingReports | None] = ContextVar("pending", default=None)

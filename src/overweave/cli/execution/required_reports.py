@@ -88,9 +88,10 @@ def _write_pending_reports(
     # Two options may name one file: that is the error then, and it is reported once.
     for target, option in {target: option for option, target in reversed(pending.files.items())}.items():
         formatter = no_result.FORMATTERS.get(option)
-        content = (
-            formatter(result) if formatter else output_files.format_json(no_result.no_result_to_json(result))
-        )
+        if formatter:
+            content = formatter(result)
+        else:
+            content = output_files.format_json(no_result.no_result_to_json(result) | pending.values)
         try:
             output_files.write_report(option, target, content)
         except UsageError as e:

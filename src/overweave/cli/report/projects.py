@@ -17,6 +17,7 @@ from overweave.projects.check.survival import foresee_survival
 from overweave.projects.planning.outcomes import FILE_STATES, UNCHANGED, Outcomes
 from overweave.projects.planning.starts import ADOPTED, NEW_HERE
 
+from .holds import outlook_to_json, render_outlook
 from .serialise import JsonObject
 from .survival import render_survivals
 from .terminal import HANGING_INDENT, HangingLine, create_plain_table, limit_width, summarize
@@ -173,20 +174,30 @@ def _render_strategies(project: ProjectPlan) -> Iterator[RenderableType]:
     for heading, pairs in groups.items():
         parts = (_describe_group(names, why) for why, names in group_by_key(pairs).items())
         yield _render_list(f"{heading}: {', '.join(parts)}")
-    remedies = group_by_key(
-        (found.remedy, name) for name, found in project.strategies.items() if found.remedy
+    yield from render_outlook(project.holds)
+    yield from _render_remedies(project)
+
+
+def _render_remedies(project: ProjectPlan) -> Iterator[RenderableType]:
+    """Yield the edits that let services start first. Those whose callers all wait have less need of them."""
+    is_verbose = VERBOSITY.get() is Verbosity.VERBOSE
+    remedies = {name: found.remedy for name, found in project.strategies.items() if found.remedy}
+    urgent = group_by_key(
+        (own, n) for n, own in remedies.items() if is_verbose or not project.holds.covers(n)
     )
-    shown = len(remedies) if VERBOSITY.get() is Verbosity.VERBOSE else MAX_REMEDIES
-    for remedy, names in [*remedies.items()][:shown]:
+    shown = dict([*urgent.items()][: None if is_verbose else MAX_REMEDIES])
+    for remedy, names in shown.items():
         yield _render_list(f"to start {join_first_items(names, 5)} first: {remedy}", "dim")
-    if others := [name for names in [*remedies.values()][shown:] for name in names]:
+    if others := [name for name, remedy in remedies.items() if name not in shown.get(remedy, ())]:
         yield _render_list(f"--verbose says how to start {join_first_items(others, 5)} first", "dim")
 
 
 def _describe_downtime(project: ProjectPlan, name: str) -> str:
     if project.strategies[name].starts_first:
         return "started first" if name in project.unfollowed else "updated without downtime"
-    return "stopped in turns" if name in project.in_turns else "down for a moment"
+    if name in project.in_turns:
+        return "stopped in turns"
+    return "stopped first" if name in project.holds.services else "down for a moment"
 
 
 def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
@@ -199,6 +210,7 @@ def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
             },
             "members": project.members,
             "detours": project.detours._asdict(),
+            "holds": outlook_to_json(project.holds),
             "empty_hosts": project.empty_hosts.hosts,
             "moved_tags": project.images.moved_tags,
             "updates": {

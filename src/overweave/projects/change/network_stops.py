@@ -39,4 +39,5 @@ def _correct_strategies(project: ProjectPlan, disturbed: set[tuple[str, str]]) -
         name: found.add_obstacles([NETWORK_CHANGE]) if name in down and found.starts_first else found
         for name, found in project.strategies.items()
     }
-    return replace(project, strategies=strategies, in_turns={*project.in_turns} - down)
+    holds = project.holds.exclude_services(down, "its network changes")
+    return replace(project, strategies=strategies, in_turns={*project.in_turns} - down, holds=holds)

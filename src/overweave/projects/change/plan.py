@@ -190,6 +190,7 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> tuple
                 spreads=project.spreads,
                 members=project.source.members,
                 detours=project.source.detours,
+                holds=project.source.holds,
                 drops_settings=project.drops_settings,
             )
             orders.append(Order(bundle, intent, project.source.is_named_by_user))

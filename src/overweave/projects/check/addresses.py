@@ -1,12 +1,14 @@
-"""Compares the clients' translations with the projects' books, for `check`, `doctor` and `repair`."""
+"""Compares the clients' tables with the projects' books, for `check`, `doctor` and `repair`."""
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Container, Iterator
 from dataclasses import replace
 from shlex import quote
 
+from overweave.agent.model.holds import HOLD_SECONDS, HeldPort
 from overweave.agent.project.addresses.requests import survey_addresses
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
@@ -34,12 +36,12 @@ def find_address_faults(session: Session, projects: Collection[str] = ()) -> lis
         fault
         for project in fleet.list_projects()
         if project in projects or not projects
-        for fault in judge_addresses(AddressDecisions(fleet, project, AddressScope()))
+        for fault in judge_addresses(AddressDecisions(fleet, project, AddressScope()), session.lock.streams)
     ]
 
 
-def judge_addresses(decided: AddressDecisions) -> Iterator[Fault]:
-    """Yield the faults of one project. Pure."""
+def judge_addresses(decided: AddressDecisions, locked: Container[str] = ()) -> Iterator[Fault]:
+    """Yield the faults of one project. No other run is changing the ``locked`` hosts. Pure."""
     project = RemoteProject(decided.project)
 
     def add_remedy(finding: Finding) -> Fault:
@@ -74,6 +76,7 @@ def judge_addresses(decided: AddressDecisions) -> Iterator[Fault]:
                 host=host,
             )
         )
+    yield from map(add_remedy, _find_left_holds(decided, locked))
     yield from map(Fault, _find_taken_addresses(decided))
     yield from map(Fault, _find_detours(decided))
 
@@ -83,6 +86,34 @@ def _describe_mistranslation(found: Mistranslation) -> str:
         return f"sends {found.address} to {found.present} by an outdated rule"
     assert found.wanted, "a rule is either present or wanted"
     return f"may remember {found.address}, which {found.wanted['service']} has left"
+
+
+def _find_left_holds(decided: AddressDecisions, locked: Container[str]) -> Iterator[Finding]:
+    """Yield a finding for each host with holds that no run looks after. Without a host's lock, only one that
+    outlasts every run's is known to be such."""
+    for host, survey in decided.fleet.surveys.items():
+        names = {e["container"]: e["name"] for net in survey["networks"].values() for e in net["endpoints"]}
+        held = [
+            (key, HeldPort(*row))
+            for key, own in survey["holds"].items()
+            for row in own.get(decided.project, ())
+        ]
+        lasting = [(key, port) for key, port in held if not 0 < port.seconds <= HOLD_SECONDS]
+        if not (left := lasting or (held if host in locked else [])):
+            continue
+        clients = sorted({names.get(key, key[:12]) for key, _ in left if key})
+        callers = [*clients, *["the callers of the host"] * any(not key for key, _ in left)]
+        ports = join_first_items([*map(str, sorted({port.port for _, port in left}))], 5)
+        seconds = math.ceil(max(port.seconds for _, port in left))
+        seen = f"a hold of project {decided.project} has stayed at port {ports}"
+        finding = (error if lasting else warning)(
+            "addresses.hold",
+            to_safe_line(f"{seen}, for {join_first_items(callers, 3)}", 500),
+            matters=f"their new connections wait{'' if lasting else f', for {seconds} s more'}",
+            fix=REPAIR_HINT,
+            host=host,
+        )
+        yield replace(finding, containers=tuple(clients))
 
 
 def _find_detours(decided: AddressDecisions) -> Iterator[Finding]:

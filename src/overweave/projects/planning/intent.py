@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from overweave.agent.model.placement import Placement
 from overweave.agent.model.releases import UP
-from overweave.core.compose import ListedDetours, ListedMembers
+from overweave.core.compose import DeclinedHolds, ListedDetours, ListedMembers
 from overweave.core.frozen import frozen
 from overweave.projects.data.choices import Choices
 from overweave.projects.data.views import Volumes
@@ -59,7 +59,7 @@ class Intent:
 
     - ``typed``: those of the ``wishes`` that the command line has. The others yield to a drained host.
     - ``members``: what the inventory says of sets; None keeps what the hosts have recorded.
-    - ``detours``: the same for detours.
+    - ``detours``, ``holds``: the same for those.
     - ``spreads``: the services without a wish are placed apart.
     - ``drops_settings``: containers may lose the settings that the user's files and shell lack.
     - ``reopened``: the drained hosts that may get services.
@@ -83,6 +83,7 @@ class Intent:
     typed: Collection[str] = ()
     members: ListedMembers | None = None
     detours: ListedDetours | None = None
+    holds: DeclinedHolds | None = None
     spreads: bool = False
     drops_settings: bool = False
     reopened: Collection[str] = ()

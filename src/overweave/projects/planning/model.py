@@ -21,6 +21,7 @@ from overweave.projects.survey.facts import States
 from overweave.remote.steps import Plan, make_plan
 
 from .detours import NO_DETOURS, Detours
+from .holds import HoldOutlook
 from .members import SetChange
 from .outcomes import (
     HostFiles,
@@ -95,6 +96,7 @@ class ProjectPlan:
     outcomes: Outcomes
     adoption: Adoption | None = field(default=None, repr=False)
     detours: Detours = NO_DETOURS
+    holds: HoldOutlook = field(default_factory=HoldOutlook)
     is_spread: bool = False
     empty_hosts: EmptyHosts = field(default_factory=EmptyHosts)
     members: Sets = ()

@@ -29,7 +29,7 @@ from .decisions import Decisions
 from .detours import foresee_detours
 from .differences import describe_differences, find_broken_expectations
 from .files import FileChanges, FilePlanner
-from .holds import HoldPlanner
+from .holds import HoldPlanner, foresee_holds
 from .http_proxies import find_proxied_calls
 from .members import SetChange, describe_risks, list_set_changes
 from .mending import UNCONFIRMED, describe_containers
@@ -112,6 +112,7 @@ class _ProjectPlanner:
         order = HoldOrder((), decided.intent.drain, self._addresses.scope)
         holds = HoldPlanner(states, placement, starts, self._spared, order)
         moves = self._moves.plan_stages(decided.stopping, self._files.exclude_services)
+        data_stages = DataStages(*holds.add_holds(moves))
         rollout = make_plan(*holds.add_holds(self._plan_rollout(placement)), end)
         waits = [step for step in (*records.steps, *rollout.steps) if isinstance(step, AwaitMembers)]
         return ProjectPlan(
@@ -124,12 +125,13 @@ class _ProjectPlanner:
                 checks, *self._moves.plan_first_copies(), begin, *decided.images.stages, proxy_checks
             ),
             records=records,
-            data_stages=DataStages(*holds.add_holds(moves)),
+            data_stages=data_stages,
             rollout=rollout,
             is_joint=self.convoy.is_joint,
             adoption=self.adoption,
             members=decided.members,
             detours=foresee_detours(decided, placement),
+            holds=foresee_holds(states, placement, holds.stops, decided.intent.away),
             sets=self._sets,
             in_turns={name for name in strategies if self._updates.stops_in_turns(name)},
             endangered={*list_vacated(decided), *filter(self._may_be_replaced, touched)},

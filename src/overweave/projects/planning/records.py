@@ -17,6 +17,8 @@ from overweave.agent.model.placement import (
     keeps_data,
 )
 from overweave.agent.model.service_container import is_replaced
+from overweave.core.compose import DeclinedHolds
+from overweave.core.errors import UsageError
 from overweave.core.grouping import group_by_key
 from overweave.projects.data.plan import DataPlan
 from overweave.projects.data.rules import Answer
@@ -58,7 +60,7 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         for name, found in (*hosts.items(), *sorted(orphans.items()))
     }
     names = MemberNames(decided)
-    detours = choose_listed_detours(decided)
+    detours, holds = choose_listed_detours(decided), _choose_declined_holds(bundle, last, intent.holds)
     placement = Placement(
         serial=last["serial"],
         written=last["written"] or intent.time,
@@ -81,6 +83,8 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         detour_clients=sorted(detours.clients),
         detour_exceptions=sorted(detours.exceptions),
         detoured=last["detoured"],
+        declines_holds=holds.is_off,
+        hold_exceptions=sorted(holds.exceptions),
         builders=intent.list_builders(last),
         published=decided.images.published,
         member_numbers=names.numbers,
@@ -102,6 +106,17 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
     if any(state.record["placement"] != placement for state in states.values()):
         placement |= {"serial": placement["serial"] + 1, "written": intent.time}
     return placement
+
+
+def _choose_declined_holds(bundle: Bundle, last: Placement, given: DeclinedHolds | None) -> DeclinedHolds:
+    """Return what the inventory says of holds, or else what it said last. Raises `UsageError`."""
+    if given is None:
+        return DeclinedHolds(tuple(last["hold_exceptions"]), last["declines_holds"])
+    if unknown := sorted({*given.exceptions} - {*bundle.services, *bundle.inactive}):
+        raise UsageError(
+            f"`holds:` names {unknown[0]}, which is no service of {bundle.name}", hint="correct the inventory"
+        )
+    return given
 
 
 def _is_still_there(state: HostState | None, service: str, last: Placement) -> bool:

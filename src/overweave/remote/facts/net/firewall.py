@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import field, replace
 
+from overweave.agent.model.labels import HOLD_TABLES
 from overweave.agent.model.routed_config import GUARD_TABLE, NAMES_TABLE
 from overweave.core.command import CommandResult, Query, query_script
 from overweave.core.frozen import frozen
@@ -43,7 +44,7 @@ _NFT_LIST_SCRIPT = f"""\
 command -v nft > /dev/null || exit 0
 nft list tables | while read -r _ family name; do
   case $family/$name/$overweave_saved in
-  inet/{GUARD_TABLE}/* | inet/{NAMES_TABLE}/* | inet/overweave/*) ;;
+  inet/{GUARD_TABLE}/* | inet/{NAMES_TABLE}/* | inet/overweave/* | ip*/{HOLD_TABLES}*) ;;
   ip/*"*$name
 "*'{_IPV6_SEPARATOR}'* | ip6/*'{_IPV6_SEPARATOR}'*"*$name
 "*) ;;
@@ -111,7 +112,9 @@ def question(
         problem = "nft is too old for JSON (before 0.9), or made without it"
     try:
         # nft shows the tables of iptables too, but not what their extensions match.
-        tables += nft.parse_nft(nft_json.stdout, nft_text.stdout, skipped=skipped_tables)
+        listed = nft.parse_nft(nft_json.stdout, nft_text.stdout, skipped=skipped_tables)
+        # A hold is no rule of the user's. `check` reports one that has stayed.
+        tables += (table for table in listed if not table.name.startswith(HOLD_TABLES))
     except nft.Unreadable as e:
         problem = problem or str(e)
     saved = parse_saved_chains(files.stdout, tool)

@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Network
 
+from overweave.agent.model.labels import HOLD_TABLES
 from overweave.core.command import query_script
 from overweave.core.render import read_bundled_script
 from overweave.remote.facts.base.question import Question
@@ -69,6 +70,7 @@ def parse_state_lines(text: str) -> list[str]:
         elif not (
             IRRELEVANT_LINE.fullmatch(line)
             or IPTABLES_NFT_TABLE.match(table)
+            or f" {HOLD_TABLES}" in table
             or CONTAINER_POLICY_LINE.match(table + chain + line)
         ):
             lines.append(f"{source} {table}{chain}{line if source == 'rule' else NOISE.sub('', line)}")
