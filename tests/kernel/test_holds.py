@@ -12,7 +12,7 @@ from overweave.agent.linux.holds import hold_calls, hold_published, read_holds
 from overweave.agent.linux.translations import write_translations
 from overweave.agent.model.addresses import Target
 from overweave.agent.model.holds import LEASE_SECONDS, HeldPort
-from overweave.agent.project.holds.quiet import count_open_requests
+from overweave.agent.project.holds import quiet
 
 pytestmark = pytest.mark.kernel
 FAMILIES = [("10.0.0.1", "10.0.0.2"), ("fd00::1", "fd00::2")]
@@ -23,7 +23,7 @@ def sockets():
     """Run the test in a namespace in which all addresses are local, and the ports 80 and 22 are open."""
     with contextlib.closing(Sandbox()) as sandbox, sandbox.entered(), contextlib.ExitStack() as stack:
         subprocess.run(("ip", "-batch", "-"), input=LOCAL_ROUTES, env={"PATH": "/sbin:/bin"}, check=True)
-        stack.pid, stack.servers = sandbox.pid, {}
+        stack.servers = {}
         for port in (80, 22):
             server = socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True)
             stack.servers[port] = stack.enter_context(server)
@@ -88,18 +88,41 @@ def test_published_port_is_held_at_the_addresses_of_the_host_in_its_family(socke
     assert [is_connected(call(sockets, *pair)) for pair in calls] == [True, True, False, True]
 
 
-def test_request_is_open_until_it_is_answered_and_its_connection_rests(sockets, monkeypatch):
-    monkeypatch.setattr("overweave.agent.project.holds.quiet.RECENT_SECONDS", 0.05)
+LINK = "link add near type veth peer far netns {}\naddress add 10.1.0.1/24 dev near\nlink set near up\n"
 
-    def count_after_a_rest(port=80):
-        select.select([], [], [], 0.1)
-        return count_open_requests(sockets.pid, [port])[0]
 
-    is_connected(caller := call(sockets, "10.0.0.1"))
-    server = sockets.enter_context(sockets.servers[80].accept()[0])
-    assert count_after_a_rest() == 0
-    caller.send(b"?")
-    server.recv(1)
-    assert (count_after_a_rest(), count_after_a_rest(22)) == (1, 0)
-    server.send(b"!")
-    assert count_after_a_rest() == 0
+def test_request_is_open_until_it_is_answered_and_its_connection_rests(monkeypatch):
+    monkeypatch.setattr(quiet, "RECENT_SECONDS", 0.05)
+    with contextlib.ExitStack() as stack:
+        proxy, outside = (stack.enter_context(contextlib.closing(Sandbox())) for _ in range(2))
+        scripts = {
+            proxy: LINK.format(outside.pid),
+            outside: "address add 10.1.0.2/24 dev far\nlink set far up\n",
+        }
+        servers = {}
+        for sandbox, script in scripts.items():
+            with sandbox.entered():
+                subprocess.run(
+                    ("ip", "-batch", "-"), input=script.encode(), env={"PATH": "/sbin:/bin"}, check=True
+                )
+                servers[sandbox] = stack.enter_context(socket.create_server(("", 80)))
+
+        def ask(caller, server, address):
+            """Send a request right after the handshake, and return the server's end."""
+            with caller.entered():
+                stack.enter_context(socket.create_connection((address, 80))).send(b"?")
+            (answering := stack.enter_context(servers[server].accept()[0])).recv(1)
+            return answering
+
+        def count_after_a_rest(port=80):
+            select.select([], [], [], 0.3)
+            return quiet.count_open_requests(proxy.pid, [port])[0]
+
+        visits = [ask(outside, proxy, "10.1.0.1") for _ in range(3)]
+        assert (count_after_a_rest(), count_after_a_rest(22)) == (3, 0)
+        for visit in visits:
+            visit.send(b"a ticket of TLS")
+        upstream = ask(proxy, outside, "10.1.0.2")
+        assert count_after_a_rest() == 3
+        upstream.send(b"!")
+        assert count_after_a_rest() == 0

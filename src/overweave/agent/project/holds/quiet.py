@@ -1,7 +1,8 @@
 """Waits until the services that get no new connections have finished their open requests.
 
 The kernel knows no requests. A connection counts as busy while its client has spoken last, or if either side
-has just spoken: a page may be between two of its queries.
+has just spoken: a page may be between two of its queries. With TLS, a server may speak without answering, so
+all are busy while it waits for another server.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import contextlib
 import socket
 import struct
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.linux.listeners import DIAG_MESSAGE_BYTES, NETLINK_SOCK_DIAG, dump_sockets
 from overweave.agent.linux.namespaces import enter_namespace
@@ -23,11 +24,20 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
 ESTABLISHED, SYN_SENT, SYN_RECEIVED, CLOSE_WAIT = 1, 2, 3, 8
-TCP_INFO, LAST_SENT_OFFSET = 2, 44
-"""The attribute of an inet_diag_msg with the tcp_info, and where that has tcpi_last_data_sent."""
+TCP_INFO, TRAFFIC = 2, struct.Struct("=44xI4xI64xQQ")
+"""The attribute of an inet_diag_msg with the tcp_info, and in that last_data_sent and last_data_recv, both in
+milliseconds, bytes_acked and bytes_received."""
 RECENT_SECONDS, POLL_SECONDS = 2.0, 0.05
 FLIGHT_SECONDS = 0.2
 """For a connection that a client has begun just before the hold."""
+
+
+class _Connection(NamedTuple):
+    state: int
+    port: int
+    is_active: bool
+    has_spoken_last: bool
+    has_listened_last: bool
 
 
 def await_quiet(
@@ -51,8 +61,12 @@ def await_quiet(
 
 def count_open_requests(pid: int, ports: Collection[int]) -> tuple[int, int]:
     """Return how many connections to some ports of a process are busy, and how many of its own calls wait."""
-    messages = _list_connections(pid)
-    return sum(_is_busy(message, ports) for message in messages), sum(m[1] == SYN_SENT for m in messages)
+    connections = [*map(_parse_connection, _list_connections(pid))]
+    callers = [own for own in connections if own.port in ports]
+    calls = [own for own in connections if own.port not in ports]
+    is_waiting = any(own.state == SYN_SENT or own.has_spoken_last for own in calls)
+    busy = [own for own in callers if is_waiting or own.is_active or own.has_listened_last]
+    return len(busy), sum(own.state == SYN_SENT for own in calls)
 
 
 def _list_connections(pid: int) -> list[bytes]:
@@ -70,11 +84,16 @@ def _list_connections(pid: int) -> list[bytes]:
     return []
 
 
-def _is_busy(message: bytes, ports: Collection[int]) -> bool:
-    (port,), (unread, unsent) = struct.unpack_from("!H", message, 4), struct.unpack_from("=II", message, 56)
-    if port not in ports:
-        return False
-    if not (details := parse_attributes(message[DIAG_MESSAGE_BYTES:]).get(TCP_INFO)):
-        return True  # Its handshake is under way.
-    since_sent, since_received = (ms / 1000 for ms in struct.unpack_from("=I4xI", details, LAST_SENT_OFFSET))
-    return bool(unread or unsent) or since_received < since_sent or since_sent < RECENT_SECONDS
+def _parse_connection(message: bytes) -> _Connection:
+    (port,), queues = struct.unpack_from("!H", message, 4), struct.unpack_from("=II", message, 56)
+    # One in its handshake has no details.
+    details = parse_attributes(message[DIAG_MESSAGE_BYTES:]).get(TCP_INFO, b"").ljust(TRAFFIC.size, b"\0")
+    since_sent, since_received, sent, received = TRAFFIC.unpack_from(details)
+    # The first words often come in the same tick as the handshake, whose SYN may count as a byte.
+    return _Connection(
+        state=message[1],
+        port=port,
+        is_active=any(queues) or since_sent < RECENT_SECONDS * 1000,
+        has_spoken_last=since_sent < since_received or (sent > 1 and received <= 1),
+        has_listened_last=since_received < since_sent or (received > 0 and not sent),
+    )
