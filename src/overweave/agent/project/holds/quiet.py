@@ -94,6 +94,6 @@ def _parse_connection(message: bytes) -> _Connection:
         state=message[1],
         port=port,
         is_active=any(queues) or since_sent < RECENT_SECONDS * 1000,
-        has_spoken_last=since_sent < since_received or (sent > 1 and received <= 1),
+        has_spoken_last=since_sent < since_received or (sent > 1 and not received),
         has_listened_last=since_received < since_sent or (received > 0 and not sent),
     )
