@@ -161,6 +161,7 @@ class ComposeProject:
     - ``host_calls``: what works only if something answers on a service's own host.
     - ``creatable``: the external networks that a run creates if no host has a network of their name.
     - ``pinned``: the services whose containers get pins if a run moves them to a new network.
+    - ``replaced``: the hosts and names of the containers that the run replaces soon after such a move.
     - ``trusted``: by network, the ranges in its services' settings, if a run may have to choose a subnet.
     """
 
@@ -176,6 +177,7 @@ class ComposeProject:
     host_calls: tuple[HostCall, ...] = field(default=(), compare=False)
     creatable: tuple[str, ...] = field(default=(), compare=False)
     pinned: tuple[str, ...] = field(default=(), compare=False)
+    replaced: tuple[tuple[str, str], ...] = field(default=(), compare=False)
     trusted: Mapping[str, tuple[TrustedRanges, ...]] = field(default_factory=dict, compare=False, repr=False)
 
     @property

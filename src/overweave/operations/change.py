@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from overweave.agent.model.releases import ROLLBACK
 from overweave.checks.check.verdict import CheckVerdict
 from overweave.checks.gather import begin_gathering
 from overweave.checks.probing.check_agents import CheckAgents
-from overweave.core.errors import Refused
+from overweave.core.errors import OverweaveError, Refused
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.deploy.changes import apply_plan
@@ -49,8 +49,9 @@ from overweave.remote.apply.fleet_context import Done
 from overweave.remote.steps import Plan, make_plan
 from overweave.remote.steps.endpoints import ReattachContainer
 
-from .change_networks import NetworkWork, apply_network_work, plan_network_work
+from .change_networks import NetworkWork, apply_network_work, plan_network_work, restart_unreplaced
 from .model import NO_AFTERCARE, Applied, Confirm, OnePlan, Operation, Proposal
+from .questions import PASSING, make_question
 from .run import Unattended, run_operation
 
 
@@ -103,8 +104,9 @@ class ChangeProjects(Operation[PlannedChange, ChangeResult]):
         if change.is_checked and not planned.plan and not session.is_dry_run:
             self.agents.start_early()
         networks = plan_network_work(session, planned)
+        early = len(first.planned.preparation.stages) if _prepares_first(planned, networks.plan) else 0
         return Proposal(
-            Plan(networks.plan.stages + planned.plan.stages),
+            Plan(planned.plan.stages[:early] + networks.plan.stages + planned.plan.stages[early:]),
             PlannedChange(first._replace(whole=add_network_stops(planned, networks.plan)), networks),
             change.question if any(project.changes for project in planned.projects) else "",
             networks.findings,
@@ -118,25 +120,84 @@ class ChangeProjects(Operation[PlannedChange, ChangeResult]):
         visits = VisitsAround(change.instructions.timeout)
         has_visits = proposal.plan and change.is_checked
         answered = visit_and_record(session, visits, first.whole.projects) if has_visits else {}
-        networks = apply_network_work(session, first.whole, work, confirm)
-        if networks.proof and networks.proof.failed:
-            return Applied(networks.plan, ChangeResult(first.whole, is_healthy=False), networks.proof)
-        if change.is_checked and first.whole.plan and not networks.plan:
-            self.agents.start_early()
         rounds = _Rounds(session, confirm, work, visits, answered, self.describe_stranded)
-        has_moved = any(isinstance(step, ReattachContainer | RemoveOldCopy) for step in networks.plan.steps)
-        if has_moved or not first.whole.is_complete:
-            first = plan_round(session, change, _remember_macs(self.orders, first.whole))
-            if not first.whole.is_complete:
-                raise Refused(
-                    "some host has no Python 3.8 or later",
-                    hint="`overweave preflight` names it; install python3 there",
-                )
-            rounds.confirm_plan(first)
-        planned = rounds.apply_all(first)
+        early = _EarlyPreparation(rounds, self.orders, first)
+        with _restart_unreplaced_after(session):
+            networks = apply_network_work(session, first.whole, work, confirm, early.prepare_for)
+            applied = early.plan.stages + networks.plan.stages
+            if networks.proof and networks.proof.failed:
+                return Applied(Plan(applied), ChangeResult(first.whole, is_healthy=False), networks.proof)
+            if change.is_checked and first.whole.plan and not networks.plan:
+                self.agents.start_early()
+            has_moved = any(isinstance(s, ReattachContainer | RemoveOldCopy) for s in networks.plan.steps)
+            if has_moved or early.plan or not first.whole.is_complete:
+                first = _plan_again(session, self.orders, first, networks.plan)
+                if not first.whole.is_complete:
+                    raise Refused(
+                        "some host has no Python 3.8 or later",
+                        hint="`overweave preflight` names it; install python3 there",
+                    )
+                rounds.confirm_plan(first)
+            planned = early.add_builds(rounds.apply_all(first))
         # A deployment may have installed Python since the agents started.
         result = _judge_change(session, planned, work, visits, None if networks.plan else self.agents)
-        return Applied(Plan(networks.plan.stages + planned.plan.stages), result, networks.proof)
+        return Applied(Plan(applied + planned.plan.stages), result, networks.proof)
+
+
+def _disturbs_containers(networks: Plan) -> bool:
+    return bool(make_question(networks).list_subjects(*PASSING))
+
+
+def _prepares_first(planned: ChangePlan, networks: Plan) -> bool:
+    """Return whether the images and the first copies of a change precede the steps for its networks."""
+    return planned.is_complete and not planned.change.one_off and _disturbs_containers(networks)
+
+
+def _plan_again(session: Session, orders: Sequence[Order], former: Round, networks: Plan) -> Round:
+    """Plan the first round anew, once the hosts have changed. It still tells what the ``networks`` stop."""
+    found = plan_round(session, former.whole.change, _remember_macs(orders, former.whole))
+    return found._replace(
+        whole=add_network_stops(found.whole, networks), planned=add_network_stops(found.planned, networks)
+    )
+
+
+@contextlib.contextmanager
+def _restart_unreplaced_after(session: Session) -> Iterator[None]:
+    try:
+        yield
+    except OverweaveError:
+        with contextlib.suppress(OverweaveError), session.cancel.lifted():
+            restart_unreplaced(session)
+        raise
+    restart_unreplaced(session)
+
+
+@dataclass
+class _EarlyPreparation:
+    """Builds, pulls and copies before the networks disturb a container. ``plan`` has what it has applied."""
+
+    rounds: _Rounds
+    orders: Sequence[Order]
+    first: Round
+    plan: Plan = field(default_factory=Plan)
+
+    def prepare_for(self, networks: Plan) -> None:
+        if self.plan or not _disturbs_containers(networks):
+            return
+        if not self.first.whole.is_complete:
+            # Some host has only now got Docker or Python.
+            self.first = _plan_again(self.rounds.session, self.orders, self.first, networks)
+        if _prepares_first(planned := self.first.planned, networks):
+            self.plan = self.rounds.apply_preparation(planned)
+
+    def add_builds(self, planned: ChangePlan) -> ChangePlan:
+        """Return a later plan with the builds that it has found done."""
+        built = {p.name: p.outcomes.get("built") for p in self.first.planned.projects if self.plan}
+        projects = (
+            replace(p, outcomes={**p.outcomes, "built": own}) if (own := built.get(p.name)) else p
+            for p in planned.projects
+        )
+        return replace(planned, projects=[*projects])
 
 
 def _remember_macs(orders: Sequence[Order], planned: ChangePlan) -> list[Order]:
@@ -203,6 +264,14 @@ class _Rounds:
     def confirm_plan(self, current: Round) -> None:
         """Have a round confirmed that was planned after the proposal."""
         self.confirm.confirm_proposal(Proposal(current.whole.plan, PlannedChange(current, self.networks)))
+
+    def apply_preparation(self, planned: ChangePlan) -> Plan:
+        """Apply what touches nothing that runs, and return it. A failure leaves an adoption to plain Compose:
+        its way back would record the project, which would then keep its bridges."""
+        with contextlib.nullcontext(Done()) if planned.adopts else self._undo_failure(planned) as done:
+            if planned.preparation:
+                apply_plan(self.session, planned.preparation, done)
+        return planned.preparation
 
     def apply_all(self, first: Round) -> ChangePlan:
         """Carry out a change from its first round on. Return its plan, with the steps that were applied."""

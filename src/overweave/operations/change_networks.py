@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import field
 
 from overweave.checks.gather import gather_after_election
 from overweave.checks.proof.matrix import Matrix
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
+from overweave.core.protocols import call_ignoring_404
 from overweave.deploy.changes import apply_plan
 from overweave.deploy.declared.selection import NetworkSelection
 from overweave.deploy.further_networks import are_networks_settled, preview_further_networks
@@ -27,8 +28,8 @@ from overweave.projects.change.networks import (
     warn_of_small_networks,
 )
 from overweave.projects.change.plan import ChangePlan
-from overweave.remote.steps import Plan
-from overweave.remote.steps.endpoints import ReattachContainer
+from overweave.remote.steps import Plan, Stage, make_plan
+from overweave.remote.steps.endpoints import RESTART_REASON, ReattachContainer
 
 from .aftercare import follow_up
 from .deploy import Deploy
@@ -79,16 +80,24 @@ def plan_network_work(session: Session, planned: ChangePlan) -> NetworkWork:
 
 
 def apply_network_work(
-    session: Session, planned: ChangePlan, work: NetworkWork, confirm: Confirm
+    session: Session,
+    planned: ChangePlan,
+    work: NetworkWork,
+    confirm: Confirm,
+    prepare: Callable[[Plan], None],
 ) -> Applied[None]:
-    """Carry out the confirmed work on the networks. It stops at a proof that fails."""
+    """Carry out the confirmed work on the networks. It stops at a proof that fails. ``prepare`` gets each
+    plan before it is applied."""
 
     def check_and_confirm(plan: Plan) -> None:
         # An engine that was down or missing shows only now what it has.
         _check_network_plan(session, planned, plan)
         confirm(plan)
+        prepare(plan)
 
     plan, proof = work.networks, None
+    if planned.is_complete:
+        prepare(plan)
     if work.deployment:
         deployed = _make_deployment(planned).apply(session, work.deployment, check_and_confirm)
         plan, proof = deployed.plan, deployed.proof
@@ -102,6 +111,23 @@ def apply_network_work(
     for host in planned.lost_hosts:
         remove_dead_host(session, host.name, host, confirm)
     return Applied(Plan(plan.stages + work.shutting_out.stages), None, proof)
+
+
+def restart_unreplaced(session: Session) -> None:
+    """Restart the containers that a move to another network has spared that, and that still run as before."""
+    steps = [step for plan in session.admitted for step in plan.steps]
+    if not any(isinstance(step, ReattachContainer) for step in steps):
+        return
+    # Imported late: a network is seldom replaced.
+    from overweave.remote.steps.moved_containers import EndLostConnections, RestartMovedContainer
+
+    restarts = []
+    for step in (step for step in steps if isinstance(step, EndLostConnections) and step.started_at):
+        found = call_ignoring_404(session.hosts[step.host].engine.container, step.container)
+        if found and found["State"]["Running"] and found["State"]["StartedAt"] == step.started_at:
+            restarts.append(RestartMovedContainer(step.host, RESTART_REASON, step.container))
+    if restarts:
+        apply_plan(session, make_plan(Stage("restarts", tuple(restarts))))
 
 
 def _make_deployment(planned: ChangePlan) -> Deploy:

@@ -1,7 +1,8 @@
 """Decides which containers restart when their network is replaced, and in which order. Pure.
 
 A program may remember the address of its server, or listen at its own, and a connection whose address has
-gone hangs for a quarter of an hour. A restart cures all three, for containers of any origin.
+gone hangs for a quarter of an hour. A restart cures all three, for containers of any origin. A server
+that `up` is about to replace is spared it: its dead connections are ended, and it serves on until then.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from overweave.remote.facts.docker.containers import get_sandbox_owner
 from overweave.remote.facts.docker.engine import MANAGED_LABELS, Container
 from overweave.remote.facts.docker.sockets import SocketUse
 from overweave.remote.steps.endpoints import DetachContainer
-from overweave.remote.steps.moved_containers import Restart, Waves
+from overweave.remote.steps.moved_containers import EndLostConnections, Restart, Waves
 
 DEPENDS_ON = "com.docker.compose.depends_on"
 HEALTHY, COMPLETED = "service_healthy", "service_completed_successfully"
@@ -89,6 +90,12 @@ class Mover:
         use = self._known_use
         return not use or use.listens
 
+    @property
+    def can_serve_on(self) -> bool:
+        """Whether callers are known to find it at a new address."""
+        use = self._known_use
+        return bool(use and use.listens and not use.is_bound and not self.container.paused)
+
     def needs_any(self, addresses: Collection[str]) -> bool:
         use = self._known_use
         return bool(addresses) and (not use or not use.needed.isdisjoint(addresses))
@@ -117,7 +124,8 @@ class Mover:
 
 class MovedClients:
     """``neighbourhoods`` has the steps that detach containers, in groups that could call each other. After
-    the move, `up` starts the ``following`` pairs of a project and a service.
+    the move, `up` starts the ``following`` pairs of a project and a service, and gives the ``replaced``
+    containers successors.
 
     ``outdated`` has the pairs of a host and a network that the other hosts have replaced already. Their
     servers are not among the movers, and may have other addresses by now.
@@ -129,22 +137,30 @@ class MovedClients:
         neighbourhoods: Sequence[Sequence[DetachContainer]],
         following: Collection[tuple[str, str]] = (),
         outdated: Collection[tuple[str, str]] = (),
+        replaced: Collection[Key] = (),
     ) -> None:
         self._outdated = outdated
         self._movers = {mover.key: mover for mover in movers if mover.is_users}
         self._left_to_up = {m.key for m in movers if m.service in following and not m.is_one_off}
         self._affected: set[Key] = set()
         self._missed: set[Key] = set()
+        self._lost: dict[Key, set[str]] = {}
         moves = (step for steps in neighbourhoods for step in steps)
         self._fixed = {(s.host, s.container) for s in moves if s.fixed_addresses and s.pins is None}
         for steps in neighbourhoods:
             self._examine([step for step in steps if (step.host, step.container) in self._movers])
+        candidates = (self._movers[key] for key in self._affected.intersection(replaced))
+        self._waiting = {
+            m.key for m in candidates if m.can_serve_on and not (m.obstacle or self._list_sidecars(m))
+        }
 
     def _examine(self, steps: Sequence[DetachContainer]) -> None:
         """Note the containers that may hold an address which changes, and the stopped ones that they may
         miss."""
         members = [(self._movers[step.host, step.container], step) for step in steps]
         running = [(mover, mover.list_lost_addresses(step)) for mover, step in members if mover.runs]
+        for mover, lost in running:
+            self._lost.setdefault(mover.key, set()).update(lost)
         servers = {mover.key for mover, lost in running if lost and mover.may_serve}
         clients = [mover for mover, _ in running if mover.may_know_others]
         for mover, step in members:
@@ -168,18 +184,33 @@ class MovedClients:
         bound = (f"{s.container.name} shares its network" for s in self._list_sidecars(mover) if s.obstacle)
         return mover.obstacle or next(bound, "")
 
-    def _iter_restarting(self) -> Iterator[Mover]:
-        for mover in (self._movers[key] for key in sorted(self._affected)):
+    def _iter_restarting(self, keys: Collection[Key]) -> Iterator[Mover]:
+        for mover in (self._movers[key] for key in sorted(keys)):
             if not self._find_obstacle(mover):
                 yield from (mover, *self._list_sidecars(mover))
 
-    def list_waves(self) -> Waves:
-        """Return the containers that restart, each after those that it depends on.
+    def plan_resets(self) -> Iterator[EndLostConnections]:
+        """Yield the steps for the containers that wait for their successors, and for the servers that run on:
+        a database would keep the locks of a connection that nobody closes."""
+        servers = [key for key in self._lost if key not in self._affected and self._movers[key].may_listen]
+        for key in sorted((*self._waiting, *servers)) if self._waiting else ():
+            started = (
+                get_nested(self._movers[key].details, "State", "StartedAt") if key in self._waiting else ""
+            )
+            if self._lost[key] or started:
+                host, name = key
+                yield EndLostConnections(
+                    host, "they would hang", name, sorted(self._lost[key]), started or ""
+                )
+
+    def list_waves(self, *, with_waiting: bool = False) -> Waves:
+        """Return the containers that restart, each after those that it depends on. A rollback restarts them
+        ``with_waiting``, since these then get no successors.
 
         Those with published ports come last, unless others need them: a proxy seldom names its servers, least
         of all those of other projects.
         """
-        movers = [*self._iter_restarting()]
+        movers = [*self._iter_restarting(self._affected if with_waiting else self._affected - self._waiting)]
         needs = {
             mover.key: {
                 other.key: condition
@@ -216,7 +247,7 @@ class MovedClients:
         """Return a step that says whether its container runs on, and what the user may have to do."""
         if not (mover := self._movers.get((step.host, step.container))):
             return step
-        is_affected, warning = mover.key in self._affected, ""
+        is_affected, warning = mover.key in self._affected - self._waiting, ""
         obstacle = self._find_obstacle(mover) if is_affected else ""
         if obstacle:
             warning = (

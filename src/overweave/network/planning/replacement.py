@@ -58,14 +58,19 @@ Place = tuple[str, str]
 
 
 def add_reconnections(
-    session: Session, facts: FleetFacts, plan: Plan, pinned: Collection[tuple[str, str]] = ()
+    session: Session,
+    facts: FleetFacts,
+    plan: Plan,
+    pinned: Collection[tuple[str, str]] = (),
+    replaced: Collection[tuple[str, str]] = (),
 ) -> Plan:
     """Return the plan with steps that move the containers of the replaced networks, and restart those that
     may remember addresses. Raises `Refused`, or `FleetError` with several of them, if a container could not
     be reattached.
 
     The services of `up` get pins, so that they need no second restart for that. ``pinned`` has those of
-    an `up` that is under way, each with its project.
+    an `up` that is under way, each with its project, and ``replaced`` the containers that it is going to
+    replace, each with its host.
     """
     successors, rejoining = _find_successors(facts, plan), _list_rejoining(plan)
     if not (successors or rejoining):
@@ -87,12 +92,18 @@ def add_reconnections(
     moves = [step for steps in detached.values() for step in steps]
     raise_refusals(check_moves(facts, successors, moves))
     outdated = {(host, network.name) for host, network in find_outdated_networks(facts)}
-    clients = MovedClients(movers, _group_neighbours(facts, [*moves, *rejoining]), pinned, outdated)
+    clients = MovedClients(movers, _group_neighbours(facts, [*moves, *rejoining]), pinned, outdated, replaced)
     detached = {place: [*map(clients.describe_fate, steps)] for place, steps in detached.items()}
     waves = clients.list_waves()
     start = StartMovedContainers("", RESTART_REASON, waves)
-    stops = [StopMovedContainers(host, RESTART_REASON, waves) for host in start.hosts]
-    restarts = [Stage("restarts", (start,) if waves else (), guarded=True)]
+    stops = [
+        StopMovedContainers(host, RESTART_REASON, waves, clients.list_waves(with_waiting=True))
+        for host in start.hosts
+    ]
+    restarts = [
+        Stage("connections", tuple(clients.plan_resets()), guarded=True),
+        Stage("restarts", (start,) if waves else (), guarded=True),
+    ]
     if not moves:
         # A rollback does not bring the inventory's containers back to the old network, so they run until now.
         restarts.insert(0, Stage("stops", tuple(stops), guarded=True))

@@ -1,4 +1,4 @@
-"""Corrects what the projects' plans promise by what the steps for their networks do first. Pure."""
+"""Fits the projects' plans and the steps for their networks together, where both stop containers. Pure."""
 
 from __future__ import annotations
 
@@ -13,6 +13,19 @@ from overweave.remote.steps.endpoints import DetachContainer
 from .plan import ChangePlan
 
 NETWORK_CHANGE = Obstacle("changes", subject="its network")
+
+
+def list_replaced_containers(project: ProjectPlan) -> tuple[tuple[str, str], ...]:
+    """Return the hosts and names of the containers that a plan stops, and that can wait for that on a new
+    network. A proxy remembers its servers' addresses, and a member those of its fellows."""
+    stopped = {(step.host, name) for step in project.changes.steps for name in step.restarts}
+    members = {name for names in project.members for name in names}
+    return tuple(
+        (host, container.name)
+        for host, state in project.states.items()
+        for container in state.containers
+        if (host, container.name) in stopped and container.service not in (*state.proxies, *members)
+    )
 
 
 def add_network_stops(planned: ChangePlan, networks: Plan) -> ChangePlan:

@@ -38,6 +38,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import CreateNetwork, Plan, make_plan
 
 from .model import Checkout, Networks
+from .network_stops import list_replaced_containers
 from .plan import ChangePlan
 
 
@@ -55,6 +56,7 @@ def list_summaries(planned: ChangePlan) -> tuple[ComposeProject, ...]:
             project.bundle.summary,
             creatable=_list_creatable(project.bundle),
             pinned=list_pinned_services(project.bundle),
+            replaced=list_replaced_containers(project),
             trusted=_find_trusted(project, replaces=planned.change.replaces_network),
         )
         for project in planned.projects

@@ -8,13 +8,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field
 from typing import NamedTuple
 
-from overweave.core.command import change
+from overweave.core.command import change, change_script
 from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity, Json, call_ignoring_404
 from overweave.remote.undo import UndoRecord, format_recorded_container
 
-from .base import HostStep, MeshStep, abbreviate_names
+from .base import HostStep, MeshStep, abbreviate_names, no_undo
 from .containers import StartContainers
 from .context import StepContext
 
@@ -35,6 +35,14 @@ for try in 1 2 3 4 5; do
   docker start $failed > /dev/null 2>&1
 done
 """
+_END_CONNECTIONS = """\
+pid=$1; shift
+for address; do
+  nsenter -t "$pid" -n ss -K -tu state connected src "[$address]" > /dev/null 2>&1
+  nsenter -t "$pid" -n ss -Htun state established src "[$address]" 2>&1 || echo failed
+done
+"""
+"""It prints what is left. A kernel may lack the means, and ss does not say so."""
 
 
 class Restart(NamedTuple):
@@ -86,9 +94,11 @@ def _select_host(waves: Waves, host: str) -> Waves:
 
 @frozen
 class StopMovedContainers(HostStep):
-    """Stop a host's containers, the clients first, while they still reach each other."""
+    """Stop a host's containers, the clients first, while they still reach each other. A rollback restarts
+    those of ``undone``, if it has further ones."""
 
     waves: Waves = field(repr=False)
+    undone: Waves = field(default=(), repr=False)
 
     def __str__(self) -> str:
         return f"stop {', '.join(self.restarts)} for a moment"
@@ -109,7 +119,7 @@ class StopMovedContainers(HostStep):
 
         It stops them first: after a power loss, the engine has started some before they were back.
         """
-        waves = _select_host(self.waves, self.host)
+        waves = _select_host(self.undone or self.waves, self.host)
         restarts = [restart for wave in waves for restart in wave]
         names = shlex.join(restart.name for restart in restarts if not restart.owner)
         sidecars = shlex.join(restart.name for restart in restarts if restart.owner)
@@ -122,6 +132,52 @@ class StopMovedContainers(HostStep):
             + (f"{_START_ON_HOST} {sidecars}\n" if sidecars else "")
             + f"{_START_ON_HOST} {shlex.join(paused)}\n",
         )
+
+
+@frozen
+class EndLostConnections(HostStep):
+    """End the connections that a moved container has at its former ``addresses``, so that it makes new ones.
+
+    One with ``started_at``, the time of its start, is spared a restart because the run is going to replace
+    it. It gets that now if its connections stay.
+    """
+
+    container: str
+    addresses: Sequence[str] = field(repr=False)
+    started_at: str = field(default="", repr=False)
+
+    undo = no_undo("the connections were dead")
+
+    def __str__(self) -> str:
+        return f"end the former connections of {self.container}"
+
+    def run(self, context: StepContext) -> None:
+        if pid := _read_state(context, Restart(self.host, self.container)).get("Pid"):
+            left = context.do(self.host, change_script(_END_CONNECTIONS, str(pid), *self.addresses)).stdout
+            if left.strip() and self.started_at:
+                context.progress(
+                    self.host, f"{self.container} restarts, because its connections can't be ended"
+                )
+                call_ignoring_404(context.engine(self.host).restart_container, self.container)
+
+
+@frozen
+class RestartMovedContainer(HostStep):
+    """Give a container the restart that it was spared, since the run has not replaced it after all."""
+
+    container: str
+
+    undo = no_undo("it runs again at once")
+
+    def __str__(self) -> str:
+        return f"restart {self.container}"
+
+    @property
+    def restarts(self) -> tuple[str, ...]:
+        return (self.container,)
+
+    def run(self, context: StepContext) -> None:
+        call_ignoring_404(context.engine(self.host).restart_container, self.container)
 
 
 @frozen

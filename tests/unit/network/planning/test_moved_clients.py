@@ -57,7 +57,10 @@ def decide(*movers, fixed=(), outdated=()):
         (COUNTERS.format(0) + RESOLVER + LISTENER + ACCEPTED, SERVER),
         (COUNTERS.format(2) + LISTENER, PROXY),
         (COUNTERS.format(0) + OPENED, SocketUse(calls=True, needed=frozenset({"172.18.0.2"}))),
-        (COUNTERS.format(0) + BOUND, SocketUse(listens=True, needed=frozenset({"172.18.0.2"}))),
+        (
+            COUNTERS.format(0) + BOUND,
+            SocketUse(listens=True, needed=frozenset({"172.18.0.2"}), is_bound=True),
+        ),
         ("", None),
         (COUNTERS.format(0) + "0: nonsense\n", None),
         (COUNTERS.format(0) + ACCEPTED * (MAX_SOCKETS + 1), None),
@@ -76,6 +79,35 @@ def test_clients_restart_after_their_servers_and_a_database_runs_on():
     )
     assert waves == [["app"], ["a-proxy"]]
     assert [name for name, step in steps.items() if step.runs_on] == ["db"]
+
+
+@pytest.mark.parametrize(
+    ("use", "is_spared"),
+    [
+        (replace(PROXY, calls=True, needed=frozenset({"address of app"})), True),
+        (replace(PROXY, needed=frozenset({"address of app"}), is_bound=True), False),
+        (CLIENT, False),
+        (None, False),
+    ],
+    ids=["pool", "bound", "worker", "unknown"],
+)
+def test_server_that_the_run_replaces_serves_on_without_its_dead_connections(use, is_spared):
+    app = make_mover("app", use, "db")
+    app = replace(app, details={**app.details, "State": {"StartedAt": "noon"}})
+    movers = make_mover("proxy", PROXY, "app"), app, make_mover("db", SERVER)
+    steps = [DetachContainer("host1", "", mover.container.name, "shop", {}) for mover in movers]
+    clients = MovedClients(movers, [steps], replaced={("host1", "app")})
+
+    def list_names(waves):
+        return [restart.name for wave in waves for restart in wave]
+
+    assert list_names(clients.list_waves()) == ["app", "proxy"][is_spared:]
+    assert list_names(clients.list_waves(with_waiting=True)) == ["app", "proxy"]
+    assert clients.describe_fate(steps[1]).runs_on is is_spared
+    assert [(step.container, step.addresses, step.started_at) for step in clients.plan_resets()] == [
+        ("app", ["address of app"], "noon"),
+        ("db", ["address of db"], ""),
+    ] * is_spared
 
 
 def test_client_on_a_returning_host_restarts_for_the_servers_that_have_moved_without_it():

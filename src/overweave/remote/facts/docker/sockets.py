@@ -31,12 +31,14 @@ class SocketUse:
     - ``listens``: others can call it.
     - ``calls``: it has a connection to others that it has opened itself.
     - ``needed``: its own addresses from which it calls, or at which alone it listens.
+    - ``is_bound``: it listens at such an address.
     """
 
     has_sent_datagrams: bool = False
     listens: bool = False
     calls: bool = False
     needed: frozenset[str] = frozenset()
+    is_bound: bool = False
 
 
 class _Socket(NamedTuple):
@@ -66,6 +68,7 @@ def parse_socket_use(text: str) -> SocketUse | None:
             listens=bool(listeners),
             calls=bool(callers),
             needed=frozenset(str(s.address) for s in (*listeners, *callers) if not s.address.is_unspecified),
+            is_bound=any(not socket.address.is_unspecified for socket in listeners),
         )
     return None
 
