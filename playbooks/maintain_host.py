@@ -7,8 +7,10 @@ What it does: the runbook checks the fleet. For each host, it then runs `drain`,
 root, and a reboot. Once the fleet is healthy again, `drain --undo` brings the services back. Name several
 hosts with commas, or `all`. A service with data moves only with `--move-data`, and stops briefly for both
 moves. One that publishes a port stays on its host and is down for the reboot, because its clients know only
-that address; `--move-published` moves it, too. A member of a cluster also stays: it is stopped before the
-reboot and started after it, and a host with a sick one goes first. `--dry-run` shows the plan of each drain.
+that address; `--move-published` moves it, too. If all visitors come through that host, the other services
+with a `restart:` policy stay with it, unless `--to` names a host for them. A member of a cluster also stays:
+it is stopped before the reboot and started after it, and a host with a sick one goes first. `--dry-run` shows
+the plan of each drain.
 
 Where it stops: if the first check fails, if `drain` refuses, if the data could not come back (that is checked
 before the drain and before the reboot), if the command fails, or if a host is not back after 15 minutes. Each
@@ -84,6 +86,7 @@ def maintain_host(
                 stay=stay or (),
                 move_published=move_published,
                 stay_members=True,
+                stay_unvisited=not choose_target(name),
                 has_drained=has_drained,
             )
 
@@ -94,7 +97,7 @@ def maintain_host(
 
     def drain(name: str, *, dry_run: bool = False) -> None:
         options = ["--stay-members", "--move-published"] if move_published else ["--stay-members"]
-        options += ["--to", to] if choose_target(name) else []
+        options += ["--to", to] if choose_target(name) else ["--stay-unvisited"]
         options += [word for service in stay or () for word in ("--stay", service)]
         with spell_out_remedies(name, options, f"`--stay SERVICE` leaves a service on {name} for the reboot"):
             require_way_back(name)
@@ -107,6 +110,7 @@ def maintain_host(
                 stay=stay,
                 move_published=move_published,
                 stay_members=True,
+                stay_unvisited=not choose_target(name),
                 yes=yes,
                 risk_quorum=risk_quorum,
                 dry_run=dry_run,

@@ -80,6 +80,48 @@ def test_port_that_has_stayed_moves_on_the_users_word_and_comes_back(shop, optio
     assert list_running(shop) == {"proxy": "c"}
 
 
+RETURNING = {"image": "web", "restart": "unless-stopped"}
+SITE = {"proxy": PROXY["proxy"] | {"restart": "always"}, "app": RETURNING, "worker": {"image": "web"}}
+
+
+def test_service_behind_the_only_proxy_stays_for_a_reboot_if_it_starts_again_by_itself(shop):
+    start_project(shop, "shop", SITE)
+    app = shop.find(shop.c, "app").id
+    notes = list_notes(shop.type("drain c --to b --stay-unvisited"))
+    assert "shop/app stays on c, because its visitors all come through a port of that host" in notes
+    assert list_running(shop) == {"proxy": "c", "app": "c", "worker": "b"}
+    shop.type("drain c --undo")
+    assert shop.find(shop.c, "app").id == app
+
+
+@pytest.mark.parametrize(
+    ("services", "places", "option"),
+    [
+        ({}, "--place=proxy=a,c", ""),
+        ({}, "--place=proxy=a", ""),
+        ({}, "", "--move-published"),
+        ({"proxy": RETURNING}, "", ""),
+        ({"way": RETURNING | {"image": "cloudflared"}}, "", ""),
+    ],
+    ids=["second proxy", "proxy elsewhere", "proxy moves", "no port", "tunnel"],
+)
+def test_service_moves_for_a_reboot_if_a_visitor_may_reach_it_meanwhile(shop, services, places, option):
+    start_project(shop, "shop", SITE | services)
+    shop.type(f"up --project shop {places}")
+    shop.type(f"drain c --to b --stay-unvisited {option}")
+    assert list_running(shop)["app"] == "b"
+
+
+@pytest.mark.parametrize(("network", "host"), [("front", "b"), ("apart", "c")])
+def test_proxy_of_another_project_counts_if_it_shares_a_network(shop, network, host):
+    start_project(shop, "shop", SITE, networks={"default": {"name": "front"}})
+    edge = {"edge": {"image": "proxy", "ports": ["80:80"]}}
+    start_project(shop, "edge", edge, networks={"default": {"name": network}})
+    shop.type("up --project edge --place=edge=a")
+    shop.type("drain c --to b --stay-unvisited")
+    assert list_running(shop)["app"] == host
+
+
 def test_options_for_ports_that_contradict_each_other_are_refused(shop):
     start_project(shop, "shop", PROXY)
     with pytest.raises(UsageError, match="contradict each other"):

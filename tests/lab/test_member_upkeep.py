@@ -84,7 +84,7 @@ def test_next_member_stops_only_when_the_last_one_serves_again(tmp_path, backend
             return bed.run(*words, *cluster.hosts, "--yes", seconds=900)
 
         refused = run("runbook.maintain-host", "all", "--dry-run")
-        remedy = f"`overweave drain {first.address} --stay-members --start-empty notes/db"
+        remedy = f"`overweave drain {first.address} --stay-members --stay-unvisited --start-empty notes/db"
         assert (refused.status, remedy in refused.said, "`--stay " in refused.said) == (4, True, True), (
             refused
         )

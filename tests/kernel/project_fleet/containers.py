@@ -227,6 +227,7 @@ class Container:
             "HostConfig": {
                 "NetworkMode": self.networks[0],
                 "PortBindings": bindings,
+                "RestartPolicy": {"Name": self.config.get("restart", "no")},
             },
             "Config": {
                 "Image": self.config["image"],

@@ -61,7 +61,9 @@ def make_change(session, source, words):
         case "drain":
             sharing = survey_sharing(session, kinds.find_present_host(survey, values["host"]))
             keeps_ports = should_keep_ports(**{k: values[k] for k in ("stay_published", "move_published")})
-            staying = Staying(values["stay"], keeps_ports, sharing, values["stay_members"])
+            staying = Staying(
+                values["stay"], keeps_ports, sharing, values["stay_members"], values["stay_unvisited"]
+            )
             return kinds.for_drain(survey, values["host"], values["to"], staying, instructions)
         case "runbook.fail-over":
             restore = Restore(values["service"], Path(values["backup"]), values["restore"])

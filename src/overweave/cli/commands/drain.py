@@ -46,6 +46,8 @@ if TYPE_CHECKING:
         "network",
         "move-published": "move those services, too, and so change their address",
         "stay-members": "leave each member of a set there, even if a host without a fellow is free",
+        "stay-unvisited": "leave each service there whose visitors all come through a port of the host, and "
+        "that starts again after a reboot",
         "undo": "bring the services back, and let `up` use the host again",
         "leave-data": "let the services go on without the data that is not moved",
     },
@@ -61,6 +63,7 @@ def drain(
     stay_published: bool = False,
     stay_members: bool = False,
     move_published: bool = False,
+    stay_unvisited: bool = False,
 ) -> None:
     """
     Move the services of all projects off a host.
@@ -78,7 +81,7 @@ def drain(
             change = for_undrain(survey, host, instructions)
         else:
             sharing = survey_sharing(run.session, find_present_host(survey, host))
-            staying = Staying(stay or (), keeps_ports, sharing, stay_members)
+            staying = Staying(stay or (), keeps_ports, sharing, stay_members, stay_unvisited)
             change = for_drain(survey, host, to, staying, instructions)
         if not (outcome := perform_change(run, change)):
             return

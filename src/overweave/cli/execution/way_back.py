@@ -34,6 +34,7 @@ def require_way_back(
     has_drained: bool = False,
     stay_members: bool = False,
     move_published: bool = False,
+    stay_unvisited: bool = False,
 ) -> None:
     """Raise `Refused` unless `drain --undo` could bring the data back: after a drain with these options, or
     now, if the runbook ``has_drained`` the host. It changes nothing."""
@@ -46,7 +47,7 @@ def require_way_back(
         if has_drained:
             change = for_undrain(survey, name, instructions)
         else:
-            staying = Staying(stay, keeps_ports, survey_sharing(session, name), stay_members)
+            staying = Staying(stay, keeps_ports, survey_sharing(session, name), stay_members, stay_unvisited)
             change = for_drain(survey, name, to, staying, instructions)
         if any(isinstance(project, Kept) and not project.target for project in change.projects):
             return  # Only the drain itself records a first release. The check before the reboot remains.

@@ -19,6 +19,7 @@ from overweave.projects.backups.check import require_backup, warn_of_backup, war
 from overweave.projects.hosts import drain
 from overweave.projects.hosts.placement import Wishes
 from overweave.projects.hosts.staying import Staying, find_staying_members
+from overweave.projects.hosts.unvisited import find_unvisited
 from overweave.projects.planning.intent import Cause, Restore
 from overweave.projects.reading.kept_data import list_present_keepers
 from overweave.projects.reading.read import Reading, read_bundle
@@ -245,12 +246,13 @@ def for_drain(survey: Survey, host: str, to: str, staying: Staying, instructions
         raise UsageError(f"--to: {to} is drained, or does not answer", hint="take another host")
     wishes, mark = drain.choose_places(survey.projects, name, targets, survey.drained.get(name), staying)
     members = find_staying_members(survey.projects, wishes, name, keeps_all=staying.keeps_members)
+    unvisited = find_unvisited(survey.projects, name) if staying.keeps_unvisited else []
     change = _move_services(survey, Cause(DRAIN, name), wishes, instructions)
     return replace(
         change,
         mark=HostMark(name, mark, survey.drained.get(name)),
         question=f"This moves services off {name}.",
-        staying=staying._replace(members=members),
+        staying=staying._replace(members=members, unvisited=unvisited),
         notes=[
             f"{project} is down, and keeps its place and its data on {name}; `up` won't start it there"
             for project, placement in placements.items()

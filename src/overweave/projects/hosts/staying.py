@@ -19,6 +19,7 @@ from .host_calls import list_host_calls
 from .socket_readers import find_binding_readers
 
 PUBLISHES, CALLS = "it publishes a port", "it calls a port of its host"
+UNVISITED = "its visitors all come through a port of that host"
 
 
 class Staying(NamedTuple):
@@ -28,6 +29,7 @@ class Staying(NamedTuple):
     - ``keeps_ports``: whether those stay that clients reach by the host's address, or that call its ports.
     - ``sharing``: the groups of services that have the same data.
     - ``keeps_members``: whether members stay even if a host is free for them.
+    - ``keeps_unvisited``: whether those stay that only the host's own ports lead to: the ``unvisited``.
     - ``members``: why each member stays, once the drain has chosen its targets.
     - ``placed``: the services whose hosts the user names, so that their ports may move.
     """
@@ -36,6 +38,8 @@ class Staying(NamedTuple):
     keeps_ports: bool = False
     sharing: Sequence[Collection[str]] = ()
     keeps_members: bool = False
+    keeps_unvisited: bool = False
+    unvisited: Collection[str] = ()
     members: Mapping[str, str] = {}
     placed: Collection[str] = ()
 
@@ -134,10 +138,13 @@ def find_staying(staying: Staying, projects: Sequence[tuple[Bundle, States]], ho
             key = name_service(bundle.name, name)
             if key not in staying.placed and (why := _find_bond(bundle, states, host, name)):
                 reasons.setdefault(key, why)
+    unvisited = {*staying.unvisited} if staying.keeps_ports and not staying.placed else set()
     for group in join_groups(ties):
+        if not group <= unvisited:
+            unvisited -= group
         if leaders := sorted(group & reasons.keys()):
             reasons = dict.fromkeys(sorted(group), f"it is tied to {leaders[0]}") | reasons
-    return reasons
+    return dict.fromkeys(sorted(unvisited), UNVISITED) | reasons
 
 
 def _find_bond(bundle: Bundle, states: States, host: str, name: str) -> str:
