@@ -9,7 +9,7 @@ from overweave.checks.gather import gather_after_election
 from overweave.checks.proof.matrix import Matrix
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
-from overweave.core.protocols import call_ignoring_404
+from overweave.core.protocols import Json, call_ignoring_404
 from overweave.deploy.changes import apply_plan
 from overweave.deploy.declared.selection import NetworkSelection
 from overweave.deploy.further_networks import are_networks_settled, preview_further_networks
@@ -114,20 +114,34 @@ def apply_network_work(
 
 
 def restart_unreplaced(session: Session) -> None:
-    """Restart the containers that a move to another network has spared that, and that still run as before."""
+    """Restart the containers that a move to another network has left for the run to replace, and that are
+    still as it has left them."""
     steps = [step for plan in session.admitted for step in plan.steps]
     if not any(isinstance(step, ReattachContainer) for step in steps):
         return
     # Imported late: a network is seldom replaced.
-    from overweave.remote.steps.moved_containers import EndLostConnections, RestartMovedContainer
+    from overweave.remote.steps.moved_containers import (
+        EndLostConnections,
+        RestartMovedContainer,
+        StopMovedContainers,
+    )
 
-    restarts = []
-    for step in (step for step in steps if isinstance(step, EndLostConnections) and step.started_at):
-        found = call_ignoring_404(session.hosts[step.host].engine.container, step.container)
-        if found and found["State"]["Running"] and found["State"]["StartedAt"] == step.started_at:
-            restarts.append(RestartMovedContainer(step.host, RESTART_REASON, step.container))
-    if restarts:
-        apply_plan(session, make_plan(Stage("restarts", tuple(restarts))))
+    def read_state(host: str, container: str) -> Json:
+        return (call_ignoring_404(session.hosts[host].engine.container, container) or {}).get("State") or {}
+
+    serving = (step for step in steps if isinstance(step, EndLostConnections) and step.started_at)
+    due = {
+        (step.host, step.container)
+        for step in serving
+        if read_state(step.host, step.container).get("StartedAt") == step.started_at
+    }
+    stops = (step for step in steps if isinstance(step, StopMovedContainers))
+    workers = {r for step in stops for wave in step.waves for r in wave if r.replaced_id}
+    due.update(
+        (r.host, r.name) for r in workers if read_state(r.host, r.replaced_id).get("Status") == "exited"
+    )
+    if restarts := tuple(RestartMovedContainer(host, RESTART_REASON, name) for host, name in sorted(due)):
+        apply_plan(session, make_plan(Stage("restarts", restarts)))
 
 
 def _make_deployment(planned: ChangePlan) -> Deploy:

@@ -2,7 +2,8 @@
 
 A program may remember the address of its server, or listen at its own, and a connection whose address has
 gone hangs for a quarter of an hour. A restart cures all three, for containers of any origin. A server
-that `up` is about to replace is spared it: its dead connections are ended, and it serves on until then.
+that `up` is about to replace is spared it: its dead connections are ended, and it serves on until then. A
+worker stays stopped until then.
 """
 
 from __future__ import annotations
@@ -140,6 +141,7 @@ class MovedClients:
         replaced: Collection[Key] = (),
     ) -> None:
         self._outdated = outdated
+        self._replaced = replaced
         self._movers = {mover.key: mover for mover in movers if mover.is_users}
         self._left_to_up = {m.key for m in movers if m.service in following and not m.is_one_off}
         self._affected: set[Key] = set()
@@ -228,12 +230,19 @@ class MovedClients:
             return len(movers) if is_entrance else ranks[mover.key]
 
         def describe_restart(mover: Mover) -> Restart:
+            is_worker = not (mover.may_listen or mover.key in needed)
+            is_plain = not (
+                mover.container.paused or mover.key in self._fixed or get_sandbox_owner(mover.details)
+            )
             return Restart(
                 *mover.key,
                 is_paused=mover.container.paused,
                 is_awaited=mover.key in awaited,
                 has_fixed_address=mover.key in self._fixed,
-                is_worker=not (mover.may_listen or mover.key in needed),
+                is_worker=is_worker,
+                replaced_id=mover.container.id
+                if is_worker and is_plain and mover.key in self._replaced
+                else "",
                 is_left_to_up=mover.key in self._left_to_up,
                 owner=next(
                     (other.container.name for other in movers if mover.shares_namespace_of(other)), ""

@@ -76,7 +76,11 @@ def add_reconnections(
     if not (successors or rejoining):
         return plan
     # Imported late: a network is seldom replaced.
-    from overweave.remote.steps.moved_containers import StartMovedContainers, StopMovedContainers
+    from overweave.remote.steps.moved_containers import (
+        StartMovedContainers,
+        StopMovedContainers,
+        leave_out_replaced,
+    )
 
     from .moved_clients import MovedClients
     from .moved_pins import give_pins
@@ -95,14 +99,15 @@ def add_reconnections(
     clients = MovedClients(movers, _group_neighbours(facts, [*moves, *rejoining]), pinned, outdated, replaced)
     detached = {place: [*map(clients.describe_fate, steps)] for place, steps in detached.items()}
     waves = clients.list_waves()
-    start = StartMovedContainers("", RESTART_REASON, waves)
+    start = StartMovedContainers("", RESTART_REASON, leave_out_replaced(waves))
+    hosts = dict.fromkeys(restart.host for wave in waves for restart in wave)
     stops = [
         StopMovedContainers(host, RESTART_REASON, waves, clients.list_waves(with_waiting=True))
-        for host in start.hosts
+        for host in hosts
     ]
     restarts = [
         Stage("connections", tuple(clients.plan_resets()), guarded=True),
-        Stage("restarts", (start,) if waves else (), guarded=True),
+        Stage("restarts", (start,) if start.waves else (), guarded=True),
     ]
     if not moves:
         # A rollback does not bring the inventory's containers back to the old network, so they run until now.

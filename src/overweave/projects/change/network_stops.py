@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from overweave.projects.hosts.unvisited import TUNNEL_IMAGE
 from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.reading.model import Obstacle
 from overweave.remote.steps import Plan
@@ -17,7 +18,8 @@ NETWORK_CHANGE = Obstacle("changes", subject="its network")
 
 def list_replaced_containers(project: ProjectPlan) -> tuple[tuple[str, str], ...]:
     """Return the hosts and names of the containers that a plan stops, and that can wait for that on a new
-    network. A proxy remembers its servers' addresses, and a member those of its fellows."""
+    network. A proxy remembers its servers' addresses, and a member those of its fellows. A tunnel looks like a
+    worker, and brings visitors."""
     stopped = {(step.host, name) for step in project.changes.steps for name in step.restarts}
     members = {name for names in project.members for name in names}
     return tuple(
@@ -25,6 +27,7 @@ def list_replaced_containers(project: ProjectPlan) -> tuple[tuple[str, str], ...
         for host, state in project.states.items()
         for container in state.containers
         if (host, container.name) in stopped and container.service not in (*state.proxies, *members)
+        if not TUNNEL_IMAGE.search(container.image)
     )
 
 

@@ -52,6 +52,7 @@ class Restart(NamedTuple):
     - ``has_fixed_address``: it runs until its turn, since Docker may give a stopped one's address to another.
     - ``is_worker``: nobody calls or needs it. It stops first, so that visitors don't wait for its last job.
     - ``is_left_to_up``: `up` goes on to start it, perhaps with the server or the files that it lacks now.
+    - ``replaced_id``: its ID, if it is a worker that stays stopped until `up` starts its successor.
     - ``owner``: the container whose namespace it shares. It can start only while that runs.
     """
 
@@ -63,6 +64,7 @@ class Restart(NamedTuple):
     is_worker: bool = False
     is_left_to_up: bool = False
     owner: str = ""
+    replaced_id: str = ""
 
 
 Waves = Sequence[Sequence[Restart]]
@@ -85,6 +87,11 @@ def _render_start(wave: Sequence[Restart]) -> str:
     fixed = shlex.join(restart.name for restart in wave if restart.has_fixed_address)
     first = f"docker restart {fixed} > /dev/null 2>&1\n" if fixed else ""
     return f"{first}{_START_ON_HOST} {shlex.join(r.name for r in wave if not r.owner)}\n"
+
+
+def leave_out_replaced(waves: Waves) -> Waves:
+    starting = (tuple(restart for restart in wave if not restart.replaced_id) for wave in waves)
+    return tuple(wave for wave in starting if wave)
 
 
 def _select_host(waves: Waves, host: str) -> Waves:
@@ -163,7 +170,7 @@ class EndLostConnections(HostStep):
 
 @frozen
 class RestartMovedContainer(HostStep):
-    """Give a container the restart that it was spared, since the run has not replaced it after all."""
+    """Start or restart a container that has waited for its successor in vain."""
 
     container: str
 

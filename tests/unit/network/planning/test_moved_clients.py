@@ -17,7 +17,7 @@ from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.docker.sockets import MAX_SOCKETS, SocketUse, parse_socket_use
 from overweave.remote.steps import Stage, StopContainers, make_plan
 from overweave.remote.steps.endpoints import RESTART_REASON, DetachContainer
-from overweave.remote.steps.moved_containers import StopMovedContainers
+from overweave.remote.steps.moved_containers import StopMovedContainers, leave_out_replaced
 
 SERVER = SocketUse(listens=True)
 CLIENT = SocketUse(has_sent_datagrams=True)
@@ -102,12 +102,23 @@ def test_server_that_the_run_replaces_serves_on_without_its_dead_connections(use
         return [restart.name for wave in waves for restart in wave]
 
     assert list_names(clients.list_waves()) == ["app", "proxy"][is_spared:]
+    started = list_names(leave_out_replaced(clients.list_waves()))
+    assert started == ["app", "proxy"][is_spared:]
     assert list_names(clients.list_waves(with_waiting=True)) == ["app", "proxy"]
     assert clients.describe_fate(steps[1]).runs_on is is_spared
     assert [(step.container, step.addresses, step.started_at) for step in clients.plan_resets()] == [
         ("app", ["address of app"], "noon"),
         ("db", ["address of db"], ""),
     ] * is_spared
+
+
+@pytest.mark.parametrize(("replaced", "started"), [((), [["worker"]]), ({("host1", "worker")}, [])])
+def test_worker_that_the_run_replaces_stops_in_good_order_and_stays_stopped(replaced, started):
+    steps = [DetachContainer("host1", "", name, "shop", {}) for name in ("worker", "db")]
+    movers = make_mover("worker", CLIENT), make_mover("db", SERVER)
+    waves = MovedClients(movers, [steps], replaced=replaced).list_waves()
+    assert StopMovedContainers("host1", "", waves).restarts == ("worker",)
+    assert [[restart.name for restart in wave] for wave in leave_out_replaced(waves)] == started
 
 
 def test_client_on_a_returning_host_restarts_for_the_servers_that_have_moved_without_it():
