@@ -44,9 +44,12 @@ def write_image(version, check="true"):
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("backend", ["swarm", "routed"])
-def test_take_over_builds_first_and_stops_each_service_at_most_once(backend, tmp_path):
-    with create_swarm_bed(CURRENT, tmp_path, hosts=2) as bed:
+@pytest.mark.parametrize(
+    ("backend", "like"), [("swarm", ()), ("routed", ("debian", "fresh"))], ids=["swarm", "routed-fresh"]
+)
+def test_take_over_builds_first_and_stops_each_service_at_most_once(backend, like, tmp_path):
+    options = f"--backend={backend}", "--install-docker"
+    with create_swarm_bed(CURRENT, tmp_path, hosts=2, like=like) as bed:
         variety.name_by_address(bed)
         STOCK.load(bed.hosts[0])
         shop = Project(bed, "shop")
@@ -59,8 +62,8 @@ def test_take_over_builds_first_and_stops_each_service_at_most_once(backend, tmp
 
         shop.write(files | write_image(2, check="false"))
         with shop.expect_restarts():
-            failed = shop.up(f"--backend={backend}", seconds=900)
-        assert failed.status == 5, failed
+            failed = shop.up(*options, seconds=900)
+        assert "the image of app can't be built" in failed.said, failed
         print(failed.out, failed.err)
         visitor.await_order("1")
 
@@ -69,10 +72,11 @@ def test_take_over_builds_first_and_stops_each_service_at_most_once(backend, tmp
         template = """'{{index .Actor.Attributes "com.docker.compose.service"}}'"""
         watch = f"docker events -f event=die -f label=com.docker.compose.project=shop --format {template}"
         shop.on(1, f"systemd-run -q --unit stops -p StandardOutput=truncate:{stops} {watch}")
-        taken = shop.up(f"--backend={backend}", seconds=900).ok()
+        taken = shop.up(*options, seconds=900).ok()
         print(taken.out, taken.err, f"the visitor's longest gap: {visitor.await_order('2'):.1f} s")
         assert sorted(shop.on(1, f"cat {stops}").split()) == ["app", "proxy", "worker"]
         assert "without downtime" not in taken.out
+        assert taken.out.count("plan, in this order") == 1
         assert taken.out.index("build ") < taken.out.index("for a moment")
         assert "built" in taken.out.rpartition("healthy")[2]
         # The database has let go of the connection from the old network.
@@ -87,8 +91,8 @@ def test_reboot_of_the_only_proxy_moves_no_service_behind_it(tmp_path):
     with create_project_bed(CURRENT, tmp_path) as bed:
         blog = StandInBlog(bed)
         blog.start()
-        blog.run("up", "--yes", "--move-data", *blog.place(wordpress=1)).ok()
         uploads, identify = {"apples": blog.publish("apples")}, "docker ps -qf name=blog-wordpress"
+        blog.run("up", "--yes", "--move-data", *blog.place(wordpress=1)).ok()
         before = blog.on(1, identify)
         with blog.watch("maintain-host") as seen:
             done = maintain_host(blog, bed.hosts[0], "--move-data").ok()

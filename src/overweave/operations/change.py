@@ -131,14 +131,14 @@ class ChangeProjects(Operation[PlannedChange, ChangeResult]):
                 self.agents.start_early()
             has_moved = any(isinstance(s, ReattachContainer | RemoveOldCopy) for s in networks.plan.steps)
             if has_moved or early.plan or not first.whole.is_complete:
-                first = _plan_again(session, self.orders, first, networks.plan)
+                first = _plan_again(session, self.orders, early.first, networks.plan)
                 if not first.whole.is_complete:
                     raise Refused(
                         "some host has no Python 3.8 or later",
                         hint="`overweave preflight` names it; install python3 there",
                     )
                 rounds.confirm_plan(first)
-            planned = early.add_builds(rounds.apply_all(first))
+            planned = rounds.apply_all(first)
         # A deployment may have installed Python since the agents started.
         result = _judge_change(session, planned, work, visits, None if networks.plan else self.agents)
         return Applied(Plan(applied + planned.plan.stages), result, networks.proof)
@@ -154,11 +154,21 @@ def _prepares_first(planned: ChangePlan, networks: Plan) -> bool:
 
 
 def _plan_again(session: Session, orders: Sequence[Order], former: Round, networks: Plan) -> Round:
-    """Plan the first round anew, once the hosts have changed. It still tells what the ``networks`` stop."""
+    """Plan the first round anew, once the hosts have changed. It still tells of the whole run: what the
+    ``networks`` stop, and what has been built or stopped since the ``former`` plan."""
     found = plan_round(session, former.whole.change, _remember_macs(orders, former.whole))
-    return found._replace(
-        whole=add_network_stops(found.whole, networks), planned=add_network_stops(found.planned, networks)
-    )
+    told = {project.name: project for project in former.whole.projects if former.whole.is_complete}
+
+    def correct_plan(planned: ChangePlan) -> ChangePlan:
+        projects = [
+            replace(p, places=before.places, outcomes=before.outcomes)
+            if (before := told.get(p.name)) and before.hosts == p.hosts
+            else p
+            for p in planned.projects
+        ]
+        return add_network_stops(replace(planned, projects=projects), networks)
+
+    return found._replace(whole=correct_plan(found.whole), planned=correct_plan(found.planned))
 
 
 @contextlib.contextmanager
@@ -189,15 +199,6 @@ class _EarlyPreparation:
             self.first = _plan_again(self.rounds.session, self.orders, self.first, networks)
         if _prepares_first(planned := self.first.planned, networks):
             self.plan = self.rounds.apply_preparation(planned)
-
-    def add_builds(self, planned: ChangePlan) -> ChangePlan:
-        """Return a later plan with the builds that it has found done."""
-        built = {p.name: p.outcomes.get("built") for p in self.first.planned.projects if self.plan}
-        projects = (
-            replace(p, outcomes={**p.outcomes, "built": own}) if (own := built.get(p.name)) else p
-            for p in planned.projects
-        )
-        return replace(planned, projects=[*projects])
 
 
 def _remember_macs(orders: Sequence[Order], planned: ChangePlan) -> list[Order]:

@@ -18,8 +18,8 @@ NETWORK_CHANGE = Obstacle("changes", subject="its network")
 
 def list_replaced_containers(project: ProjectPlan) -> tuple[tuple[str, str], ...]:
     """Return the hosts and names of the containers that a plan stops, and that can wait for that on a new
-    network. A proxy remembers its servers' addresses, and a member those of its fellows. A tunnel looks like a
-    worker, and brings visitors."""
+    network. A proxy remembers its servers' addresses, and a member those of its fellows. A tunnel looks like
+    a worker, and brings visitors."""
     stopped = {(step.host, name) for step in project.changes.steps for name in step.restarts}
     members = {name for names in project.members for name in names}
     return tuple(
