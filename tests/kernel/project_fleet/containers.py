@@ -227,7 +227,7 @@ class Container:
             "HostConfig": {
                 "NetworkMode": self.networks[0],
                 "PortBindings": bindings,
-                "RestartPolicy": {"Name": self.config.get("restart", "no")},
+                **({"RestartPolicy": {"Name": policy}} if (policy := self.config.get("restart")) else {}),
             },
             "Config": {
                 "Image": self.config["image"],
