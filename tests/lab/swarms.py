@@ -28,7 +28,7 @@ def create_swarm_bed(
     with open_bed(lab, folder) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"backend": "swarm", "store": {}})
         archive = Path(bed.wanted()["images"]["archives"][bed.image]).read_bytes()
-        for host in (host for host in bed.hosts if host.run(("sh", "-c", "command -v docker")).ok):
+        for host in bed.hosts:
             assert host.run(("docker", "load"), stdin=archive).ok
         try:
             yield bed

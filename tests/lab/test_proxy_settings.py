@@ -96,7 +96,7 @@ def assert_is_refused(project, service, message):
 def refuse_typos_of_nginx(blog):
     new_place = "location /search { proxy_pass http://finder; }\n        location / {"
     with_search = NGINX_SETTINGS.replace("location / {", new_place)
-    with blog.watch("typos in nginx's settings") as seen:
+    with blog.watch("typos in nginx's settings"):
         blog.write({"nginx.conf": NGINX_SETTINGS.replace("listen", "lisen")})
         assert_is_refused(blog, "nginx", 'unknown directive "lisen" in /etc/nginx/nginx.conf:5')
         blog.write({"nginx.conf": NGINX_SETTINGS.replace("//wordpress", "//wordpres")})
@@ -106,7 +106,7 @@ def refuse_typos_of_nginx(blog):
         blog.write({"compose.yaml": blog.make_compose_file().replace("  nginx:\n", NEW_SERVICE)})
         blog.write({"nginx.conf": with_search.replace("proxy_set_header", "proxy_set")})
         assert_is_refused(blog, "nginx", 'unknown directive "proxy_set"')
-    assert not seen.failures, seen.describe()
+    blog.assert_no_call_has_failed()
     assert blog.on(1, "cat nginx.conf").strip() == NGINX_SETTINGS.strip()
     assert blog.on(1, "docker ps -aqf name=overweave-test; ls -d ../.state/*.run.* || :").strip() == ""
     blog.run("check").ok()

@@ -5,10 +5,12 @@ from __future__ import annotations
 import pytest
 from benchmarks.stock_image import STOCK
 from tests.lab import variety
+from tests.lab.bed import open_bed
 from tests.lab.blog import StandInBlog
 from tests.lab.marks import CURRENT
 from tests.lab.projects import Project, create_project_bed
-from tests.lab.swarms import create_swarm_bed
+from tests.lab.slot import SLOT, create_fresh_lab
+from tests.lab.swarms import LAN
 from tests.lab.test_patching import maintain_host
 from tests.lab.test_take_over import COMPOSE, NGINX, ONLY_ON_SERVER, Visitor, write_on_host
 
@@ -49,7 +51,10 @@ def write_image(version, check="true"):
 )
 def test_take_over_builds_first_and_stops_each_service_at_most_once(backend, like, tmp_path):
     options = f"--backend={backend}", "--install-docker"
-    with create_swarm_bed(CURRENT, tmp_path, hosts=2, like=like) as bed:
+    lab = create_fresh_lab(f"s{SLOT}", hosts=2, subnet=f"{LAN}.0/24", engines=[CURRENT], like=like)
+    with open_bed(lab, tmp_path) as bed:
+        # A lab with a host that lacks Docker names no image.
+        bed.write(bed.inventory.name, bed.wanted() | {"images": {"probe": STOCK.name}, "store": {}})
         variety.name_by_address(bed)
         STOCK.load(bed.hosts[0])
         shop = Project(bed, "shop")
@@ -94,12 +99,12 @@ def test_reboot_of_the_only_proxy_moves_no_service_behind_it(tmp_path):
         uploads, identify = {"apples": blog.publish("apples")}, "docker ps -qf name=blog-wordpress"
         blog.run("up", "--yes", "--move-data", *blog.place(wordpress=1)).ok()
         before = blog.on(1, identify)
-        with blog.watch("maintain-host") as seen:
+        with blog.watch("maintain-host"):
             done = maintain_host(blog, bed.hosts[0], "--move-data").ok()
         print(done.out, done.err)
         assert "blog/wordpress stays" in done.out
         assert blog.on(1, identify) == before
         blog.assert_serves(1, uploads)
         # The reboot is the only gap.
-        failed = [call.failed for call in seen.calls]
+        failed = [call.failed for call in blog.experiences["maintain-host"].calls]
         assert sum(now and not last for last, now in zip([False, *failed], failed, strict=False)) == 1
