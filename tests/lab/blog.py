@@ -68,6 +68,13 @@ http {
 }
 """
 VARIABLES = "DB_PASSWORD=only-in-the-lab\n"
+PLUGIN = """\
+$name = fn() => is_user_logged_in() && print('<p>release {number}</p>');
+add_action('wp_footer', $name);
+add_action('plugins_loaded', fn() => isset($_GET['brief']) && $name() && exit);
+"""
+"""For a brief page, WordPress starts and looks the login up in the database, but renders no theme. A busy
+machine can't do that five times a second."""
 VISITOR = """\
 import re, signal, sys, threading, time, urllib.request
 url, cookies = sys.argv[1:]
@@ -164,11 +171,11 @@ class Blog(Project):
 
     def write_release(self, number, *, throws=False, migration=""):
         """Write the application's code. ``migration`` is a command that its container runs at each start."""
-        footer = f"add_action('wp_footer', fn() => is_user_logged_in() && print('<p>release {number}</p>'));"
+        plugin = "throw new Exception('no prices');" if throws else PLUGIN.format(number=number)
         command = json.dumps(["sh", "-ec", f"{migration}\nexec start-wordpress"])
         self.write(
             {
-                "wordpress/site.php": "<?php " + ("throw new Exception('no prices');" if throws else footer),
+                "wordpress/site.php": f"<?php {plugin}",
                 "wordpress/Dockerfile": f"FROM {WORDPRESS.name}\n"
                 f"COPY site.php /{SITE}/wp-content/mu-plugins/\n" + (f"CMD {command}\n" if migration else ""),
             }
@@ -211,7 +218,7 @@ class Blog(Project):
         """Let the visitor call five times a second, with the editor's cookies, and note the `Experience`."""
         jar = self.bed.do("host3", "touch /run/cookies; cat /run/cookies")
         cookies = "; ".join(map("=".join, re.findall(r"(?m)\t(\S+)\t(\S+)$", jar)))
-        visitor = shlex.join(("python3", "-c", VISITOR, f"{self.url}/", cookies))
+        visitor = shlex.join(("python3", "-c", VISITOR, f"{self.url}/?brief", cookies))
         self.bed.do(
             "host3",
             "systemd-run --quiet --collect --unit visitor -p Type=exec "

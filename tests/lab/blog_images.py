@@ -15,6 +15,8 @@ LoadModule dir_module /{MODULES}/mod_dir.so
 LoadModule php_module /{MODULES}/libphp8.2.so
 ServerName wordpress
 Listen 80
+# For two cores: calls that have waited arrive together.
+MaxRequestWorkers 8
 User nobody
 Group nogroup
 DefaultRuntimeDir /run
@@ -31,6 +33,9 @@ display_errors = Off
 log_errors = On
 sendmail_path = /bin/true
 zend_extension = opcache
+; The image's files have no time, and such files are not cached unless these are off.
+opcache.validate_timestamps = 0
+opcache.file_update_protection = 0
 """ + "".join(f"extension = {name}\n" for name in PHP_EXTENSIONS)
 WORDPRESS_SETTINGS = """\
 <?php

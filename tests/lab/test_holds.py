@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import pytest
 from tests.lab.blog import StandInBlog
@@ -39,6 +40,7 @@ printf 'Content-Type: text/plain\\r\\n\\r\\n%s' $VERSION
 GATES = "/var/lib/docker/volumes/site_gates/_data"
 IPV6 = "fd00:94::"
 CURL = "curl -fsS -m 50"
+GREETING = "import socket, sys; print(socket.create_connection((sys.argv[1], 22), 20).recv(4).decode())"
 WATCH_SECONDS = 3
 """How long the test watches for something that must not happen."""
 
@@ -88,7 +90,7 @@ class GatedSite(Project):
         elsewhere."""
         here, there = (host.address for host in self.bed.hosts[:2])
         return [
-            *((3, f"ssh-keyscan -T 20 {name}") for name in (here, f"{IPV6}1")),
+            *((3, f"python3 -c '{GREETING}' {name}") for name in (here, f"{IPV6}1")),
             *((3, f"{CURL} http://{name}:8081/hostname") for name in (here, f"[{IPV6}1]")),
             (1, f"{CURL} http://{there}:8080/hostname"),
             (1, f"docker exec site-other-1 wget -T 20 -qO- http://{there}:8080/hostname"),
@@ -101,6 +103,15 @@ class GatedSite(Project):
         tables = {"host": self.on(1, "nft list tables"), "client": self.on(2, f"{client} nft list tables")}
         return [name for name, text in tables.items() if "overweave.holds." in text]
 
+    @contextmanager
+    def shut_gates(self):
+        """Open them afterwards in any case, since threads wait for them."""
+        self.on(1, f"cd {GATES}; touch start answer")
+        try:
+            yield
+        finally:
+            self.on(1, f"cd {GATES}; rm -f start answer")
+
     def read_web_id(self):
         return self.on(1, "docker ps -q -f name=^web$")
 
@@ -110,9 +121,8 @@ def test_open_request_finishes_and_each_kind_of_caller_waits_while_other_ports_a
     calls, former = site.list_calls(), site.read_web_id()
     assert len(calls) == {"swarm": 7, "routed": 8}[backend]
     assert {call: site.on(*call) for call in calls} == dict.fromkeys(calls, "old")
-    site.on(1, f"cd {GATES}; touch start answer")
     site.write({".env": "VERSION=new\n"})
-    with ThreadPoolExecutor(len(calls) + 2) as pool:
+    with ThreadPoolExecutor(len(calls) + 2) as pool, site.shut_gates():
         slow = pool.submit(site.on, 3, f"curl -fsS -m 120 'http://{bed.hosts[0].address}:8080/?slow'")
         wait_for(lambda: "asked" in site.on(1, f"ls {GATES}"), 30, "the slow request")
         update = pool.submit(site.up, "--drain=20")
