@@ -67,6 +67,8 @@ def choose_hold(placement: Placement, name: str, host: str, targets: Sequence[st
     host tells at the stop whether anybody can call it."""
     if not targets or _find_objection(placement, name):
         return None
+    # Also if other hosts publish the port: keepalived and balancers take seconds to notice a closed one, and
+    # calls fail meanwhile. `scripts/bench releases --only fronts` compares both ways.
     return HeldService(name, targets, holds_ports=host in targets)
 
 
