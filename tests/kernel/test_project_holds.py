@@ -46,10 +46,10 @@ class HeldSite(Site):
 
     def note(self, event, container):
         """Note whether each of the container's addresses is held, and how many keepers have its name."""
-        held = {own[:2] for name, own in list_held_ports([self.a]) if "proxy" in name}
+        held = {own.address for name, own in list_held_ports([self.a]) if "proxy" in name}
         addresses = container.endpoints[NETWORK].addresses.values()
         keepers = [c for c in list_keepers(self.hosts) if "api" in c.endpoints[NETWORK].aliases]
-        self.moments.append((event, {(address, PORT) in held for address in addresses}, len(keepers)))
+        self.moments.append((event, {address in held for address in addresses}, len(keepers)))
 
     def take_moments(self):
         assert (list_held_ports(self.hosts), list_keepers(self.hosts)) == ([], [])
@@ -175,3 +175,17 @@ def test_many_services_of_one_host_are_held_at_once(project_hosts, tmp_path):
         (site.folder / "compose.yaml").write_text(json.dumps({"services": services}))
         site.run(f"up --watch-for=0 --remove-orphans {' '.join(f'--place={name}=b' for name in names)}")
     assert (len(keepers), list_keepers(site.hosts)) == (len(names), [])
+
+
+def test_release_that_answers_500_is_undone_under_its_hold_without_any_site(
+    project_hosts, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("overweave.projects.change.held_releases.STEADY_SECONDS", 0.5)
+    site = HeldSite(project_hosts, tmp_path)
+    site.write_release(LISTENS="80", STATUS="301")
+    site.run("up --watch-for=0")
+    site.take_moments()
+    site.write_release(LISTENS="80", STATUS="500")
+    with pytest.raises(OverweaveError, match=r"(?s)answers 500 .* 301 before.*is back at release 2"):
+        site.run("up")
+    assert site.take_moments() == [*HELD, HELD[1]]

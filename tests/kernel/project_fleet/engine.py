@@ -55,7 +55,7 @@ class Engine:
 
     `VOLUMES` has the images that declare one. Any image can be pulled, unless the
     engine ``fails_to_pull``. Containers get addresses only in the ``networks`` that a test has added.
-    There, one with `LISTENS=PORT` in its environment does so.
+    There, one with `LISTENS=PORT` in its environment does so, and answers HTTP with its `STATUS`.
     """
 
     def __init__(self, name: str, root: Path):
@@ -380,7 +380,7 @@ class Engine:
         if networks:
             container.sandbox = Sandbox()
             if port := container.config["environment"].get("LISTENS"):
-                container.sandbox.listen(int(port))
+                container.sandbox.listen(int(port), container.config["environment"].get("STATUS", ""))
             # A server ends only by being stopped.
             self._write_state_file(container, was_stopped=True)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import socket
 import subprocess
@@ -39,11 +40,23 @@ class Sandbox:
     def close(self):
         self._has_ended.set()
         for listener in self._listeners:
+            listener.shutdown(socket.SHUT_RDWR)
             listener.close()
 
-    def listen(self, port):
+    def listen(self, port, status=""):
+        """Open a port. With a ``status``, each request there gets that."""
         with self.entered():
-            self._listeners.append(socket.create_server(("", port)))
+            self._listeners.append(listener := socket.create_server(("", port)))
+            if status:
+                subprocess.run(("ip", "link", "set", "lo", "up"), env={"PATH": "/sbin:/bin"}, check=True)
+                threading.Thread(target=self._answer, args=(listener, status), daemon=True).start()
+
+    def _answer(self, listener, status):
+        with contextlib.suppress(OSError):
+            while True:
+                with listener.accept()[0] as connection:
+                    connection.recv(4096)
+                    connection.sendall(f"HTTP/1.1 {status} -\r\nContent-Length: 0\r\n\r\n".encode())
 
     def entered(self):
         return enter_namespace(f"/proc/{self.pid}/ns/net")

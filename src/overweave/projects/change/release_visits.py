@@ -15,7 +15,7 @@ from overweave.projects.check.visits_around import VisitsAround
 from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.releases.steps import EndRelease
 from overweave.projects.steps.base import ProjectStep
-from overweave.projects.steps.services import RevisitServices, StartServices, choose_wait
+from overweave.projects.steps.services import RevisitServices, ServiceStep, StartServices, choose_wait
 from overweave.projects.survey.facts import survey_fleet
 from overweave.projects.visits.breakage import ReleaseVisits, Servers, StandbyJudge
 from overweave.remote.steps import Plan, Stage, Step
@@ -56,7 +56,9 @@ def add_release_visits(
 ) -> Plan:
     """Return a plan that visits the sites around the first switch of a release, and before its end."""
     answered = {visit.project for own in visits.before.values() for visit in own if visit.is_answered}
-    guarded = [project for project in projects if answered & list_neighbours(project) and _can_fail(project)]
+    # A held service is visited itself, whether or not a site is in front of it.
+    held = {step.project.name for step in plan.steps if isinstance(step, ServiceStep) and step.holds.services}
+    guarded = [p for p in projects if (answered & list_neighbours(p) or p.name in held) and _can_fail(p)]
     if not guarded:
         return plan
     visits.has_sampled = bool(count_replicas(guarded))
