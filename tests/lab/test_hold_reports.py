@@ -57,8 +57,9 @@ def test_runs_say_who_waits_and_for_how_long_unless_the_inventory_declines(blog)
     assert "callers wait for db, up to" in read_words(drain)
 
     blog.write_release(2, migration="sleep 3")
-    blog.write({"fleet.yml": "compose: [{file: compose.yaml, holds: {except: [db]}}]"})
-    blog.run("up", "--yes", "--inventory=fleet.yml").ok()
+    hosts, project = blog.hosts[1].split(","), {"file": "compose.yaml", "holds": {"except": ["db"]}}
+    blog.write({"fleet.yml": json.dumps({"hosts": hosts, "compose": [project]})})
+    blog.type("up", "--yes", "--inventory=fleet.yml").ok()
     (blog.folder / "fleet.yml").unlink()
     (planned,) = run_with_report(blog, "restart", "db", "--dry-run")[1]["placements"]
     gap = {"service": "db", "calls": "", "why": "the inventory says so"}
