@@ -10,7 +10,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks import process, stock_image
+from benchmarks import process
+from benchmarks.debian_image import DebianImage
+from benchmarks.stock_image import STOCK
 from benchmarks.workload import Workload
 
 PROJECTS = Path(__file__).with_name("projects")
@@ -25,12 +27,9 @@ class Bed:
     checkout: Path | None
     runs: int
 
-    def load_stock_image(self) -> None:
-        for host in self.workload.hosts:
-            if not host.run(("docker", "image", "inspect", stock_image.IMAGE)).ok:
-                archive = stock_image.ensure_archive().read_bytes()
-                if not (result := host.run(("docker", "load"), stdin=archive, timeout=600)).ok:
-                    sys.exit(f"{host.name}: docker load: {result.output}")
+    def load_stock_image(self, *others: DebianImage) -> None:
+        for image in (STOCK, *others):
+            image.load(*(h for h in self.workload.hosts if not h.run(("docker", "inspect", image.name)).ok))
 
     @contextlib.contextmanager
     def open_project(self, name: str) -> Iterator[Project]:

@@ -3,6 +3,10 @@
 The parts: `stock` has Debian's nginx and HAProxy, `compose` the same with plain Compose on one host,
 `loss` the same while a replica's host has no power, `pgbouncer` a database that moves, `clients` an update
 among 10 and 100 containers, and `traefik` Traefik and clients that look a name up for each request.
+
+Services that can't run twice, so that their callers wait: `vendor` has a shop's daily changes behind nginx,
+HAProxy and Caddy, `vendor-compose` the same with plain Compose, and `vendor-stack` with `docker stack deploy`
+(on the swarm only). `fronts` updates a port that two hosts publish, behind keepalived and behind balancers.
 """
 
 from __future__ import annotations
@@ -12,7 +16,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
-from benchmarks import crowd, pool, shop
+from benchmarks import crowd, fronts, pool, shop, vendor
 from benchmarks.release_bed import Bed
 from benchmarks.site import BROKEN, count_answers, start_clients, write_site
 from benchmarks.site_client import WAYS
@@ -29,6 +33,10 @@ PARTS: dict[str, Callable[[Bed], list[Target]]] = {
     "compose": shop.measure_compose,
     "pgbouncer": pool.measure_moves,
     "clients": crowd.measure_updates,
+    "vendor": vendor.measure_fleet,
+    "vendor-compose": vendor.measure_compose,
+    "vendor-stack": vendor.measure_stack,
+    "fronts": fronts.measure_updates,
 }
 
 
@@ -42,7 +50,7 @@ def main(words: Sequence[str]) -> int:
             bed = Bed(workload, backend, checkout, wanted.runs)
             targets += [target for name in names for target in parts[name](bed)]
         # Plain Compose has no backend.
-        if not (names := [name for name in names if name != "compose"]):
+        if not (names := [name for name in names if not name.endswith("compose")]):
             break
     return conclude(*targets) if targets else 0
 

@@ -1,34 +1,28 @@
 """Sends orders to the shop's proxies, and prints when each began, its seconds, its way and the answer.
 
 An order has a first line with the answer `SENT`. Orders are POSTs, which a proxy does not send twice. This
-runs on the proxies' host.
+runs on a lab host. Its argument has the address and the service of each way, as JSON.
 """
 
 from __future__ import annotations
 
 import contextlib
 import http.client
+import json
 import sys
 import threading
 import time
 
 BUSY = "busy keep-alive"
-WAYS = {
-    "nginx": (8001, "web"),
-    "nginx, keepalive": (8002, "web"),
-    "nginx, fastcgi": (8003, "php"),
-    "HAProxy": (8005, "web"),
-    BUSY: (8004, "web"),
-}
-"""The published port, and the service that must answer."""
 SENT, LOST = "sent", "lost"
-PAUSE_SECONDS, TIMEOUT_SECONDS, BUSY_CONNECTIONS = 0.5, 30, 2
+PAUSE_SECONDS, TIMEOUT_SECONDS, BUSY_CONNECTIONS = 0.5, 50, 2
+WAYS: dict[str, list[str]] = {}
 
 
 def send_order(way: str) -> str:
     """Return the version that has answered, or `LOST` and why."""
-    port, service = WAYS[way]
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_SECONDS)) as proxy:
+    address, service = WAYS[way]
+    with contextlib.closing(http.client.HTTPConnection(address, timeout=TIMEOUT_SECONDS)) as proxy:
         try:
             proxy.request("POST", "/", b"order")
             answer = proxy.getresponse()
@@ -57,7 +51,8 @@ def keep_busy() -> None:
 
 
 if __name__ == "__main__":
-    for _ in range(BUSY_CONNECTIONS):
+    WAYS.update(json.loads(sys.argv[1]))
+    for _ in range(BUSY_CONNECTIONS if BUSY in WAYS else 0):
         threading.Thread(target=keep_busy, daemon=True).start()
     while True:
         for way in WAYS.keys() - {BUSY}:

@@ -1,4 +1,4 @@
-"""The image of `scripts/bench releases`: Debian's proxies, application servers and database on busybox."""
+"""The images of `scripts/bench releases`: Debian's proxies, application servers and database on busybox."""
 
 from __future__ import annotations
 
@@ -35,5 +35,11 @@ STOCK = DebianImage(
     folders={"var/lib/nginx": 0o755, "var/log/nginx": 0o755},
     scripts={"usr/bin/database": DATABASE},
     config=CONFIG,
+)
+EDGE = DebianImage(
+    "debian-edge:1",
+    ("caddy", "keepalived"),
+    ("usr/bin/caddy", "usr/sbin/keepalived"),
+    files=("**/keepalived.config-opts",),
 )
 ensure_archive = STOCK.ensure_archive
