@@ -144,10 +144,10 @@ def measure_stack(bed: Bed) -> list[Target]:
 
     def deploy() -> None:
         files = "--compose-file compose.yaml --compose-file stack.yaml"
-        on_manager(f"cd {FOLDER}; set -a; . ./.env; docker stack deploy --resolve-image never {files} vendor")
+        on_manager(f"cd {FOLDER}; set -a; . ./.env; docker stack deploy --resolve-image never {files} stack")
 
     def await_updates() -> None:
-        states = "docker service inspect -f '{{json .UpdateStatus}}' $(docker stack services -q vendor)"
+        states = "docker service inspect -f '{{json .UpdateStatus}}' $(docker stack services -q stack)"
         time.sleep(1)
         wait_for(lambda: '"updating"' not in on_manager(states), 120, "the end of the stack's updates")
 
@@ -158,9 +158,9 @@ def measure_stack(bed: Bed) -> list[Target]:
     # A task mounts its file on its own host.
     shutil.copytree(PROJECTS / "vendor", f"/proc/{bed.workload.hosts[1].pid}/root{FOLDER}")
     with _open_shop(host, orders, deploy, "vendor", "vendor/stack") as shop:
-        restart = partial(on_manager, "docker service update --detach --force vendor_db")
+        restart = partial(on_manager, "docker service update --detach --force stack_db")
         events = _list_events(shop, shop.change, restart, shop.change)
         settled = {name: (partial(settle, cause), version) for name, (cause, version) in events.items()}
         orders.measure_events("docker stack deploy", "one", settled)
-        on_manager("docker stack rm --detach=false vendor")
+        on_manager("docker stack rm --detach=false stack")
     return []
