@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import socket
 
 import pytest
 from tests.kernel.project_fleet import tool
@@ -11,6 +12,8 @@ from tests.kernel.project_fleet.hold_history import cut_all_connections, list_he
 from tests.kernel.project_fleet.networks import KINDS
 from tests.kernel.test_project_addresses import Site
 
+from overweave.agent.linux.netlink import NETFILTER, NFTABLES_GROUP, open_netlink_socket
+from overweave.agent.linux.sockets import enlarge_receive_buffer, read_pending_packets
 from overweave.agent.model.holds import LEASE_SECONDS
 from overweave.core.errors import ConnectionProblem, OverweaveError
 from overweave.projects.daily.control import plan_stop
@@ -189,3 +192,15 @@ def test_release_that_answers_500_is_undone_under_its_hold_without_any_site(
     with pytest.raises(OverweaveError, match=r"(?s)answers 500 .* 301 before.*is back at release 2"):
         site.run("up")
     assert site.take_moments() == [*HELD, HELD[1]]
+
+
+def test_client_s_hold_is_written_before_the_translation_that_leads_to_it(project_hosts, tmp_path):
+    site = HeldSite(project_hosts, tmp_path, "routed", deploy={"update_config": {"order": "stop-first"}})
+    with site.get_run("proxy").sandbox.entered():
+        changes = open_netlink_socket(NETFILTER, NFTABLES_GROUP)
+    with changes:
+        enlarge_receive_buffer(changes)
+        site.run("drain b")
+        new = socket.inet_aton(site.get_run("api").addresses[0])
+        first = next(packet for packet, _ in read_pending_packets(changes) if new in packet)
+    assert b"overweave.holds.shop" in first

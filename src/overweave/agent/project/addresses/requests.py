@@ -219,9 +219,14 @@ def write_addresses(
     described = {name: containers.describe_network(known[name], {}) for name in networks if name in known}
     endpoints = {e["container"]: e for network in described.values() for e in network["endpoints"]}
     for key, table in compose_tables(project.name, translations, described).items():
+        held = [HeldPort(*row) for row in holds["clients"].get(key, ())]
+        if held:
+            # A new translation must not lead a waiting call to an address that is not held yet.
+            with contextlib.suppress(OSError), containers.enter(key):
+                hold_calls(project.name, [*read_holds().get(project.name, ()), *held])
         _write_table(containers, endpoints[key], project.name, table, seconds, list_member_addresses(book))
         with contextlib.suppress(OSError), containers.enter(key):
-            hold_calls(project.name, [HeldPort(*row) for row in holds["clients"].get(key, ())])
+            hold_calls(project.name, held)
     try:
         hold_published(project.name, [HeldPort(*row) for row in holds["published"]])
     except OSError as e:
