@@ -17,6 +17,11 @@ def site(project_hosts, tmp_path):
         host.engine.on_inspect = host.engine.on_start = lambda container: None
 
 
+def is_crash_due(looks):
+    """Return True at every fifth look, but not at the last: a crash beside a winner that is ready counts."""
+    return len(looks) % 5 == 2
+
+
 def crash_for(host, seconds, winner=""):
     """Let version 2 of the api crash twice a second for so long. The ``winner`` is starting meanwhile. Return
     a list that gets the time of each look, by the clock of the hosts' program."""
@@ -35,7 +40,7 @@ def crash_for(host, seconds, winner=""):
     def look(container):
         if container.service == "api" and container.judge_health and is_starting():
             times.append(len(times) * POLL_SECONDS)
-            if len(times) % 5 == 0:
+            if is_crash_due(times):
                 crash(container)
 
     host.engine.on_start, host.engine.on_inspect = begin, look
@@ -96,7 +101,7 @@ def test_container_may_crash_while_one_on_another_host_is_starting(site, order):
         # Each host has its own clock, so the crashes wait for the winner.
         if winners and container.judge_health and is_migrating():
             looks.append(container)
-            if len(looks) % 5 == 0:
+            if is_crash_due(looks):
                 crash(container)
 
     site.a.engine.on_start = site.b.engine.on_start = begin
