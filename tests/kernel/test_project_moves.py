@@ -6,6 +6,7 @@ import random
 
 import pytest
 from tests.kernel.project_fleet import tool
+from tests.kernel.project_fleet.checkout import write_project
 from tests.kernel.test_project_data import Shop
 
 from overweave.core.errors import ConnectionProblem, Interrupted, OverweaveError
@@ -66,6 +67,42 @@ def test_service_stops_only_for_the_changed_part_of_a_large_file_and_no_renamed_
     arrived = {path.name: path.read_bytes() for path in shop.b.engine.locate(VOLUME).iterdir()}
     assert arrived == {"table": noise, "log-2": log}
     assert sum(sizes) < MEGABYTE / 8
+
+
+@pytest.mark.parametrize(
+    ("more", "stop"),
+    [({}, "stop db"), ({"image": "web", "deploy": {"update_config": {"order": "stop-first"}}}, "remove db")],
+    ids=["with data", "stops first"],
+)
+def test_mounted_files_are_on_the_new_host_before_the_stop(shop, more, stop):
+    (shop.folder / "conf").mkdir(parents=True)
+    (shop.folder / "conf/db.conf").write_text("settings")
+    write_project(shop.folder, volumes=["data:/data"] * (not more) + ["./conf:/conf:ro"], **more)
+    shop.up("--place=db=c")
+    if not more:
+        shop.write(shop.c, "row")
+    steps = shop.plan(MOVE).plan.steps
+    index = next(index for index, step in enumerate(steps) if str(step).startswith(stop))
+    tool.run_steps(shop.hosts, steps[:index])
+    assert shop.find(shop.c).is_running
+    assert [*shop.b.read_files("/srv/overweave/shop/conf").values()] == ["settings"]
+    assert "copy what has changed in ./conf" not in map(str, steps[index:])
+    tool.run_steps(shop.hosts, steps[index:])
+    assert (shop.find(shop.b).is_running, shop.plan().plan.steps) == (True, ())
+
+
+def test_files_that_a_neighbour_on_the_new_host_sees_change_only_in_the_release(shop):
+    (shop.folder / "conf").mkdir(parents=True)
+    (shop.folder / "conf/db.conf").write_text("old")
+    neighbour = {"cache": {"image": "web", "volumes": ["./conf:/conf:ro"]}}
+    write_project(shop.folder, others=neighbour, volumes=["data:/data", "./conf:/conf:ro"])
+    shop.up("--place=db=c --place=cache=b")
+    shop.write(shop.c, "row")
+    (shop.folder / "conf/db.conf").write_text("new")
+    rest = run_until_stop(shop)
+    assert [*shop.b.read_files("/srv/overweave/shop/conf").values()] == ["old"]
+    tool.run_steps(shop.hosts, rest)
+    assert [*shop.b.read_files("/srv/overweave/shop/conf").values()] == ["new"]
 
 
 def test_change_with_the_same_size_and_time_is_not_missed(shop):

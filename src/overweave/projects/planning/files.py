@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
+from overweave.agent.model.data_keys import PATH, parse_key
+from overweave.agent.model.mount_paths import is_within, locate_mount
 from overweave.agent.model.shipping import CONTROL, DELETE, RECORD, find_affected
 from overweave.core.frozen import frozen
 from overweave.projects.shipping.shipment import Shipment
@@ -29,11 +31,13 @@ class FileChanges:
 
 @dataclass
 class FilePlanner:
-    """``changes`` has each host's answer to its shipment from the ``packer``."""
+    """``changes`` has each host's answer to its shipment from the ``packer``, and ``ahead`` the scopes that
+    it gets before any service stops."""
 
     decided: Decisions
     packer: Packer
     changes: Mapping[str, FileChanges]
+    ahead: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     @cached_property
     def affected(self) -> dict[str, set[str]]:
@@ -90,12 +94,39 @@ class FilePlanner:
             shipment,
         )
 
+    def list_unseen(self, host: str, names: Collection[str]) -> list[str]:
+        """Return those of some services' scopes that a host can get at any time: no container there sees
+        them, and they have nothing to do with data that is there or arrives."""
+        shipment, state, data = self.packer.shipments[host], self.decided.states[host], self.decided.data
+        keys = {key for key, found in state.data.items() if found.has_data}
+        keys.update(move.key for move in data.moves if move.target == host)
+        keys.update(renewal.key for renewal in data.renewals if renewal.host == host)
+        paths = (locate_mount(state.record, key.path) for key in map(parse_key, keys) if key.kind == PATH)
+        mounted = (path for path, users in shipment.users.items() if state.list_containers(*users))
+        busy = [*map(shipment.follow_links, paths), *mounted]
+        return [
+            path
+            for path in self._list_mounted(host, names)
+            if shipment.scopes[path] != CONTROL
+            and not any(is_within(path, other) or is_within(other, path) for other in busy)
+        ]
+
+    def copy_ahead(self) -> Iterator[CopyFiles]:
+        for host, scopes in self.ahead.items():
+            yield from self._copy_scopes(host, scopes)
+
     def copy_mounted_files(self, host: str, names: Collection[str]) -> Iterator[CopyFiles]:
         """Update what some services mount on a host."""
+        ahead = self.ahead.get(host, ())
+        yield from self._copy_scopes(host, [p for p in self._list_mounted(host, names) if p not in ahead])
+
+    def _list_mounted(self, host: str, names: Collection[str]) -> list[str]:
         shipment = self.packer.shipments[host]
-        if scopes := [
-            path for path, users in shipment.users.items() if path in shipment.files and {*users} & {*names}
-        ]:
+        return [p for p, users in shipment.users.items() if p in shipment.files and {*users} & {*names}]
+
+    def _copy_scopes(self, host: str, scopes: Sequence[str]) -> Iterator[CopyFiles]:
+        shipment = self.packer.shipments[host]
+        if scopes:
             paths = (path.replace(shipment.folder, ".", 1) for path in scopes)
             yield CopyFiles(
                 host,

@@ -108,7 +108,8 @@ class _ProjectPlanner:
         checks = Stage("checks", (*self._files.plan_checks(), *self._moves.plan_room_checks()))
         renewed = {pair: why for pair, why in starts.items() if pair in touched}
         proxy_checks = plan_proxy_checks(self.packer, self._finder, renewed)
-        records = make_plan(*self._plan_records(placement), self._plan_first_waits())
+        ahead = Stage("files", tuple(self._start_files.copy_ahead()))
+        records = make_plan(*self._plan_records(placement), ahead, self._plan_first_waits())
         order = HoldOrder((), decided.intent.drain, self._addresses.scope)
         holds = HoldPlanner(states, placement, starts, self._spared, order)
         moves = self._moves.plan_stages(decided.stopping, self._files.exclude_services)
@@ -199,6 +200,15 @@ class _ProjectPlanner:
         return FilePlanner(self.decided, self.packer, self.files)
 
     @cached_property
+    def _start_files(self) -> FilePlanner:
+        """It sends ahead the files of the services that stop on one host before they start on another."""
+        first = (*self._removals.early, *self._removals.handed_over)
+        stopping = {*self.decided.data.moving, *(n for step in first if step.running for n in step.services)}
+        arrivals = group_by_key((host, name) for name, host in self._starts if name in stopping)
+        ahead = {host: self._files.list_unseen(host, names) for host, names in arrivals.items()}
+        return replace(self._files, ahead=ahead)
+
+    @cached_property
     def _finder(self) -> StartFinder:
         return StartFinder(self.decided)
 
@@ -213,7 +223,7 @@ class _ProjectPlanner:
             starts=self._starts,
             finder=self._finder,
             updates=self._updates,
-            files=self._files,
+            files=self._start_files,
             deployed=self._deployed,
             addresses=self._addresses.scope,
             spared=self._spared,
