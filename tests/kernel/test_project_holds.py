@@ -16,6 +16,7 @@ from overweave.agent.linux.netlink import NETFILTER, NFTABLES_GROUP, open_netlin
 from overweave.agent.linux.sockets import enlarge_receive_buffer, read_pending_packets
 from overweave.agent.model.holds import LEASE_SECONDS
 from overweave.core.errors import ConnectionProblem, OverweaveError
+from overweave.projects.check.placements import confirm_outcomes
 from overweave.projects.daily.control import plan_stop
 from overweave.projects.survey.facts import survey_project
 
@@ -82,6 +83,20 @@ def test_callers_wait_in_an_update_a_rollback_a_restart_and_a_move(project_hosts
         assert (command, site.take_moments()) == (command, HELD)
     tool.run_steps(site.hosts, tool.list_restart_steps(site.hosts, "api"))
     assert site.take_moments() == HELD
+
+
+def test_callers_wait_for_a_service_that_restarts_in_place_to_keep_its_files(project_hosts, tmp_path):
+    (tmp_path / "shop").mkdir()
+    (settings := tmp_path / "shop/api.conf").write_text("one")
+    site = HeldSite(
+        project_hosts, tmp_path, volumes=["./api.conf:/api.conf:ro"], healthcheck={"test": "true"}
+    )
+    (api,) = (c for c in site.b.engine.containers if c.service == "api")
+    api.written["/app/notes.sqlite"] = "rows"
+    settings.write_text("two")
+    (project,) = site.type("up --watch-for=0").planned.projects
+    assert (api.starts, site.take_moments(), project.holds.services) == (2, HELD, ["api"])
+    assert confirm_outcomes(project, survey_project(open_session(site.hosts), "shop"))["updated"] == ["api"]
 
 
 def test_address_of_a_name_s_keeper_leads_to_the_service_and_is_used_again(project_hosts, tmp_path):

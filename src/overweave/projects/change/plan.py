@@ -6,6 +6,7 @@ import contextlib
 import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -362,8 +363,9 @@ def _plan_steps(
         from .adoption import foresee_adoption
 
         adoption = foresee_adoption(session, adoption, packer, files)
+    plan = partial(plan_project, packer, files, convoy, landings, adoption)
     try:
-        project = plan_project(packer, files, convoy, landings, adoption)
+        project = plan()
     except ImagesMissing as e:
         # Only now is it known which services start. No registry is asked for the images of the others.
         if {*e.services} <= {*decisions.intent.restored}:
@@ -377,7 +379,7 @@ def _plan_steps(
         decisions = decide_project(bundle, revised, decisions.intent, decisions.around)
         return _plan_steps(session, decisions, convoy, landings, adoption)
     raise_refusals([*refuse_lost_variables(packer, files, project.reasons)])
-    return _verify_archives(foresee_written_files(session, project, decisions))
+    return _verify_archives(foresee_written_files(session, project, decisions, plan))
 
 
 def _verify_archives(project: ProjectPlan) -> ProjectPlan:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from overweave.agent.project.containers.written_files import survey_written_files
@@ -39,8 +39,11 @@ def hold_back_writers(session: Session, bundle: Bundle, decided: Decisions) -> D
     return decided
 
 
-def foresee_written_files(session: Session, project: ProjectPlan, decided: Decisions) -> ProjectPlan:
-    """Return a plan that says what becomes of the files that its containers have written."""
-    if not project.endangered:
+def foresee_written_files(
+    session: Session, project: ProjectPlan, decided: Decisions, plan_again: Callable[[Written], ProjectPlan]
+) -> ProjectPlan:
+    """Return a plan that says what becomes of the files that its containers have written, and that holds the
+    callers of those that stop for them."""
+    if not (project.endangered and (written := _ask_hosts(session, project.bundle, project.endangered))):
         return project
-    return add_written_files(project, decided, _ask_hosts(session, project.bundle, project.endangered))
+    return add_written_files(plan_again(written), decided, written)

@@ -133,14 +133,15 @@ def _has_projects(session: Session) -> bool:
 
 def confirm_outcomes(project: ProjectPlan, states: States) -> Outcomes:
     """Return what an applied plan has done to the services, given the hosts' ``states`` after it. An update
-    that kept the containers has changed nothing, as after a pull or a build that gave the same image."""
+    that touched no container has changed nothing, as after a pull or a build that gave the same image."""
     from overweave.projects.planning.outcomes import OUTCOMES, UNCHANGED
-    from overweave.projects.survey.facts import list_service_ids
+    from overweave.projects.steps.services import list_incarnations
 
     outcomes = {outcome: [*project.outcomes.get(outcome, ())] for outcome in OUTCOMES}
     doubtful = [*outcomes["updated"], *outcomes["adopted"]]
     for name in doubtful if states else ():
-        is_kept = list_service_ids(states, name) == list_service_ids(project.states, name)
+        now, before = (list_incarnations(s, [(host, name) for host in s]) for s in (states, project.states))
+        is_kept = now == before
         if name in outcomes["adopted"]:
             outcomes["updated"] += [] if is_kept else [name]
         elif is_kept:

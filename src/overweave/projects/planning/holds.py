@@ -132,14 +132,14 @@ def _iter_unheld_calls(
         yield f"from {', '.join(sorted(away))}", "skipped"
 
 
-def _keeps_serving(order: RolloutOrder) -> bool:
+def _keeps_serving(order: RolloutOrder, *, may_overlap: bool) -> bool:
     """Return whether some container of a service runs on its host throughout a rollout."""
-    return order["starts_first"] or 0 < order["parallelism"] < order["replicas"]
+    return (order["starts_first"] and may_overlap) or 0 < order["parallelism"] < order["replicas"]
 
 
 class HoldPlanner:
     """Adds the holds to the steps of a plan with these ``starts``. The ``spared`` containers are adopted as
-    they are. ``stops`` has those of the stages so far."""
+    they are, and the ``writers`` keep their files. ``stops`` has those of the stages so far."""
 
     def __init__(
         self,
@@ -148,7 +148,9 @@ class HoldPlanner:
         starts: Starts,
         spared: Collection[tuple[str, str]],
         order: HoldOrder,
+        writers: Collection[tuple[str, str]],
     ) -> None:
+        self._writers = writers
         self._states, self._placement, self._order = states, placement, order
         self.stops: list[Stop] = []
         self._starts: Mapping[tuple[str, str], str] = {
@@ -178,7 +180,9 @@ class HoldPlanner:
     def _list_targets(self, step: ServiceStep, name: str, pending: Collection[tuple[str, str]]) -> list[str]:
         """Return the hosts on which a service starts for the containers that a step stops."""
         if isinstance(step, StartServices):
-            is_rolled = any(order["service"] == name and _keeps_serving(order) for order in step.rollouts)
+            may_overlap = (name, step.host) not in self._writers or name in step.keeping["overlapping"]
+            own = (order for order in step.rollouts if order["service"] == name)
+            is_rolled = any(_keeps_serving(order, may_overlap=may_overlap) for order in own)
             is_renewed = self._starts.get((name, step.host), NOT_READY) not in (NOT_READY, OTHER_SHARE)
             return [step.host] if is_renewed and not is_rolled else []
         if (name, step.host) in pending:

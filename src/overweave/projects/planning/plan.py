@@ -66,10 +66,12 @@ def plan_project(
     convoy: Convoy,
     landings: Mapping[Move, Landing] | None = None,
     adoption: Adoption | None = None,
+    writers: Collection[tuple[str, str]] = (),
 ) -> ProjectPlan:
-    """Plan a project, given the hosts' answers to the packer's shipments. Raises `Refused` for what would
-    keep a service from starting."""
-    return _ProjectPlanner(packer.decisions, packer, files, convoy, landings or {}, adoption).plan_project()
+    """Plan a project, given the hosts' answers to the packer's shipments. The ``writers`` are the services
+    and hosts with files in their containers. Raises `Refused` for what would keep a service from starting."""
+    planner = _ProjectPlanner(packer.decisions, packer, files, convoy, landings or {}, adoption, writers)
+    return planner.plan_project()
 
 
 @dataclass
@@ -80,6 +82,7 @@ class _ProjectPlanner:
     convoy: Convoy
     landings: Mapping[Move, Landing]
     adoption: Adoption | None
+    writers: Collection[tuple[str, str]]
 
     def plan_project(self) -> ProjectPlan:
         decided, starts = self.decided, self._starts
@@ -111,7 +114,7 @@ class _ProjectPlanner:
         ahead = Stage("files", tuple(self._start_files.copy_ahead()))
         records = make_plan(*self._plan_records(placement), ahead, self._plan_first_waits())
         order = HoldOrder((), decided.intent.drain, self._addresses.scope)
-        holds = HoldPlanner(states, placement, starts, self._spared, order)
+        holds = HoldPlanner(states, placement, starts, self._spared, order, self.writers)
         moves = self._moves.plan_stages(decided.stopping, self._files.exclude_services)
         data_stages = DataStages(*holds.add_holds(moves))
         rollout = make_plan(*holds.add_holds(self._plan_rollout(placement)), end)

@@ -309,11 +309,6 @@ def survey_project(session: Session, project: str) -> States:
     return {host: found.get_state(project) for host, found in surveys.items()}
 
 
-def list_service_ids(states: States, service: str) -> set[str]:
-    """Return the IDs of a service's containers on all hosts."""
-    return {container.id for state in states.values() for container in state.list_containers(service)}
-
-
 def survey_started_projects(session: Session) -> dict[str, States]:
     """Return all projects that `up` has started, or whose records can't be read. Every host must answer."""
     projects = group_by_project(
