@@ -12,7 +12,10 @@ from overweave.cli.report.questions import format_question, format_quorum_risk
 from overweave.core.compose import ComposeSource, ListedMembers
 from overweave.core.errors import OverweaveError
 from overweave.operations.questions import make_question
+from overweave.projects.change.network_stops import add_network_stops, list_replaced_containers
 from overweave.projects.survey.facts import survey_drains
+from overweave.remote.steps import Stage, make_plan
+from overweave.remote.steps.moved_containers import Restart, StopMovedContainers
 
 pytestmark = pytest.mark.kernel
 NAMES = ("m1", "m2", "m3")
@@ -229,6 +232,29 @@ def test_moved_member_starts_before_the_others_are_updated(project_hosts, tmp_pa
     quorum.write_version(2)
     events = quorum.change("up --place=m3=a --move-data")
     assert events == ["stop m3@c", "start m3@a", *replace_in_turns("m1@a", "m2@b")]
+
+
+def test_plan_names_the_member_that_is_updated_before_its_round_to_move(quorum):
+    quorum.start("--place=m1=a --place=m2=c --place=m3=c").write_version(2)
+    events = quorum.change("up --place=m2=b --place=m3=b --move-data")
+    assert [event for event in events if "m3" in event] == [
+        *replace_in_turns("m3@c"),
+        "stop m3@c",
+        "start m3@b",
+    ]
+    notes = [note for note in quorum.outcome.planned.projects[0].notes if "twice" in note]
+    assert notes == ["these stop twice, for the release and then for their move: m3"]
+    quorum.change("up --place=m2=c --place=m3=c --move-data")
+    assert not any("twice" in note for note in quorum.outcome.planned.projects[0].notes)
+
+
+def test_members_restart_for_a_new_network_also_before_their_release_and_the_plan_says_so(quorum):
+    quorum.start().write_version(2)
+    planned = quorum.plan()
+    assert list_replaced_containers(planned.projects[0]) == {}
+    stop = StopMovedContainers("a", "", [[Restart("a", "shop-m1-1")]])
+    (project,) = add_network_stops(planned, make_plan(Stage("old networks", (stop,)))).projects
+    assert project.notes[-1] == "these stop twice, for the networks and then for the release: m1"
 
 
 def test_members_without_data_move_in_turns(voters):

@@ -1,6 +1,9 @@
-"""A take-over stops an application once, and a reboot moves none that nobody could reach meanwhile."""
+"""A service stops once in a run, only if it must, and only after all that can be done before."""
 
 from __future__ import annotations
+
+import random
+from contextlib import contextmanager
 
 import pytest
 from benchmarks.stock_image import STOCK
@@ -10,7 +13,7 @@ from tests.lab.blog import StandInBlog
 from tests.lab.marks import CURRENT
 from tests.lab.projects import Project, create_project_bed
 from tests.lab.slot import SLOT, create_fresh_lab
-from tests.lab.swarms import LAN
+from tests.lab.swarms import LAN, create_swarm_bed
 from tests.lab.test_patching import maintain_host
 from tests.lab.test_take_over import COMPOSE, NGINX, ONLY_ON_SERVER, Visitor, write_on_host
 
@@ -39,6 +42,36 @@ WORKER = """\
 """
 BUILT = COMPOSE.replace("    <<: *service\n    command: gunicorn", "    build: app\n    command: gunicorn")
 BUILT = BUILT.replace("--threads 4 ", "").replace("  db:\n", WORKER)
+BALANCER = """\
+  balancer:
+    <<: *service
+    command: haproxy -W -db -f /conf/haproxy.cfg
+    volumes: ["./haproxy.cfg:/conf/haproxy.cfg:ro"]
+    ports: ["8081:80"]
+    depends_on: [app]
+  app:
+"""
+HAPROXY = """\
+defaults
+  mode http
+  timeout connect 10s
+  timeout client 1m
+  timeout server 1m
+listen shop
+  bind :80
+  server app app:8000
+"""
+PROXIES = {"nginx.conf": NGINX, "haproxy.cfg": HAPROXY}
+EDITED_PROXIES = {name: f"{text}# edited\n" for name, text in PROXIES.items()}
+TAKE_EDITS = [f"--replace-files={name}" for name in PROXIES]
+
+
+def watch_stops(shop):
+    """Return a function that lists the service of each container that has stopped on the first host."""
+    template = """'{{index .Actor.Attributes "com.docker.compose.service"}}'"""
+    watch = f"docker events -f event=die -f label=com.docker.compose.project=shop --format {template}"
+    shop.on(1, f"systemd-run -q --unit stops -p StandardOutput=truncate:/root/stops {watch}")
+    return lambda: sorted(shop.on(1, "cat /root/stops").split())
 
 
 def write_image(version, check="true"):
@@ -73,13 +106,10 @@ def test_take_over_builds_first_and_stops_each_service_at_most_once(backend, lik
         visitor.await_order("1")
 
         shop.write(write_image(2))
-        stops = "/root/stops"
-        template = """'{{index .Actor.Attributes "com.docker.compose.service"}}'"""
-        watch = f"docker events -f event=die -f label=com.docker.compose.project=shop --format {template}"
-        shop.on(1, f"systemd-run -q --unit stops -p StandardOutput=truncate:{stops} {watch}")
+        list_stops = watch_stops(shop)
         taken = shop.up(*options, seconds=900).ok()
         print(taken.out, taken.err, f"the visitor's longest gap: {visitor.await_order('2'):.1f} s")
-        assert sorted(shop.on(1, f"cat {stops}").split()) == ["app", "proxy", "worker"]
+        assert list_stops() == ["app", "proxy", "worker"]
         assert "without downtime" not in taken.out
         assert taken.out.count("plan, in this order") == 1
         assert taken.out.index("build ") < taken.out.index("for a moment")
@@ -89,6 +119,91 @@ def test_take_over_builds_first_and_stops_each_service_at_most_once(backend, lik
         assert shop.on(1, f'docker exec shop-db-1 psql -h 127.0.0.1 -U postgres -Atc "{callers}"') == "1\n"
         shop.fab("rollback", "--yes").ok()
         visitor.await_order("1")
+
+
+@contextmanager
+def open_shop(folder, compose):
+    """Yield a project of two proxies, an application and a database, on two hosts that have no fleet yet."""
+    with create_swarm_bed(CURRENT, folder, hosts=2) as bed:
+        variety.name_by_address(bed)
+        STOCK.load(bed.hosts[0])
+        shop = Project(bed, "shop")
+        files = {"app.py": POOLING, "compose.yaml": compose.replace("  app:\n", BALANCER)}
+        shop.write(files := files | PROXIES | ONLY_ON_SERVER | write_image(1))
+        shop.on(1, "mkdir -p /opt/shop/app")
+        write_on_host(bed, "/opt/shop", files)
+        yield shop
+
+
+def release_with_edited_proxies(shop, visitor, *options):
+    """Deploy new code and new settings of the proxies, and require that each service stops once."""
+    shop.write(write_image(2) | EDITED_PROXIES)
+    list_stops = watch_stops(shop)
+    done = shop.up(*options, seconds=900).ok()
+    print(done.out, done.err, f"the visitor's longest gap: {visitor.await_order('2'):.1f} s")
+    # The database restarts for the network if a check has looked names up from its container.
+    assert list_stops() in (["app", "balancer", *db, "proxy", "worker"] for db in ([], ["db"]))
+    assert "stop twice" not in done.out
+    assert "reload shop-" in done.out
+    assert shop.on(1, "curl -fsm 10 127.0.0.1:8081") == "0 production 2"
+    shop.fab("rollback", "--yes").ok()
+    visitor.await_order("1")
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_take_over_with_edited_proxies_stops_each_once(backend, tmp_path):
+    with open_shop(tmp_path, BUILT) as shop:
+        shop.on(1, "cd /opt/shop; docker compose up -d")
+        (visitor := Visitor(shop)).await_order("1")
+        release_with_edited_proxies(shop, visitor, f"--backend={backend}", *TAKE_EDITS)
+
+
+@pytest.mark.timeout(1200)
+def test_reloaded_proxies_serve_on_when_the_take_over_fails_before_their_turn(tmp_path):
+    with open_shop(tmp_path, BUILT) as shop:
+        shop.on(1, "cd /opt/shop; docker compose up -d")
+        (visitor := Visitor(shop)).await_order("1")
+        crashing = {name: f"{text}ENTRYPOINT false\n" for name, text in write_image(2).items()}
+        shop.write(crashing | EDITED_PROXIES)
+        list_stops = watch_stops(shop)
+        failed = shop.up(*TAKE_EDITS, seconds=900)
+        print(failed.out, failed.err, f"the visitor's longest gap: {visitor.await_order('1'):.1f} s")
+        assert "shop is back at release" in failed.said, failed
+        assert {"proxy", "balancer"}.isdisjoint(list_stops())
+        assert shop.on(1, "curl -fsm 10 127.0.0.1:8081") == "0 production 1"
+
+
+@pytest.mark.timeout(1200)
+def test_release_that_replaces_the_routed_main_network_stops_each_service_once(tmp_path):
+    with open_shop(tmp_path, BUILT + "networks: {default: {name: overweave, external: true}}\n") as shop:
+        shop.up("--backend=routed", *shop.place(proxy=1, balancer=1, app=1, worker=1, db=1)).ok()
+        (visitor := Visitor(shop)).await_order("1")
+        release_with_edited_proxies(shop, visitor, "--subnet=10.212.0.0/16", "--replace-network")
+
+
+class BlogWithFiles(StandInBlog):
+    def make_compose_file(self):
+        return super().make_compose_file().replace('"db:/var', '"./words:/words:ro", "db:/var')
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("backend", ["swarm", "routed"])
+def test_mounted_files_reach_the_new_host_before_a_move_stops_their_service(backend, tmp_path):
+    with create_project_bed(CURRENT, tmp_path) as bed:
+        blog = BlogWithFiles(bed)
+        blog.write({"words/list": random.Random(0).randbytes(20 << 20).hex()})
+        blog.start(f"--backend={backend}")
+        uploads = {"apples": blog.publish("apples")}
+        with blog.watch("move"):
+            blog.run("up", "--yes", "--move-data", *blog.place(db=2)).ok()
+        events = "docker events --since 0 --until $(date +%s) -f container=blog-db -f event=die"
+        stopped = int(blog.on(3, events + " --format '{{.TimeNano}}'")) / 1e9
+        assert (
+            float(blog.on(2, "docker exec blog-db test -s /words/list && stat -c %.3Z words/list")) < stopped
+        )
+        blog.assert_serves(1, uploads)
+        blog.assert_no_call_has_failed()
 
 
 @pytest.mark.timeout(1200)

@@ -161,7 +161,8 @@ class ComposeProject:
     - ``host_calls``: what works only if something answers on a service's own host.
     - ``creatable``: the external networks that a run creates if no host has a network of their name.
     - ``pinned``: the services whose containers get pins if a run moves them to a new network.
-    - ``replaced``: the hosts and names of the containers that the run replaces soon after such a move.
+    - ``replaced``: the hosts and names of the containers that the run replaces soon after such a move, each
+      with its program if it is a proxy.
     - ``trusted``: by network, the ranges in its services' settings, if a run may have to choose a subnet.
     """
 
@@ -177,7 +178,7 @@ class ComposeProject:
     host_calls: tuple[HostCall, ...] = field(default=(), compare=False)
     creatable: tuple[str, ...] = field(default=(), compare=False)
     pinned: tuple[str, ...] = field(default=(), compare=False)
-    replaced: tuple[tuple[str, str], ...] = field(default=(), compare=False)
+    replaced: Mapping[tuple[str, str], str] = field(default_factory=dict, compare=False)
     trusted: Mapping[str, tuple[TrustedRanges, ...]] = field(default_factory=dict, compare=False, repr=False)
 
     @property

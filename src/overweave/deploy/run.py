@@ -19,6 +19,7 @@ from overweave.fleet.session import Session
 from overweave.network.engines import image_sources, install_docker
 from overweave.network.engines.images import refuse_missing_archives
 from overweave.network.guard.plans import describe_open_guards
+from overweave.network.planning.replacement import add_reconnections
 from overweave.network.tunnel.default import (
     DECLINE_HINT,
     describe_missing_encryption,
@@ -113,6 +114,7 @@ def plan_main_network(
         session.progress("", line)
     if checked is None:
         raise_refusals(findings_to_refusals(image_sources.check_image_steps(session, facts, plan.steps)))
+    plan = add_reconnections(session, facts, plan, request.projects)
     plan = backend_of(facts.fleet).complete_plan(session, facts, plan)
     return MainPlan(plan, members.fleet if members else None)
 

@@ -45,7 +45,7 @@ class Operator(Witness):
         self.skips, self.cut_step, self.error, self.typed = False, None, None, []
         self.clients, self.dying = Clients(self.broken), None
         self.is_settled = False
-        self.steps = []
+        self.steps, self._started = [], []
 
     def open_session(self, progress=lambda host, what: None):
         return open_session(self.present, [self.away.name] if self.away and self.skips else [], progress)
@@ -139,6 +139,7 @@ class Operator(Witness):
         self.task, self.typed, self.cut_step, self.error = words[0], words, None, None
         fails = bool(cuts) and self.random.random() < 0.04
         self.steps.clear()
+        self._started.clear()
         for host in self.hosts:
             host.engine.fails_to_start, host.kills_programs = fails, self.random.random() < 0.3
 
@@ -159,7 +160,7 @@ class Operator(Witness):
             with self.clients.watch(
                 self.present, *["blog" if "blog" in words else "shop"] * (self.task == "up")
             ):
-                self._run_as_cluster(session, words, begin_plan)
+                ran = self._run_as_cluster(session, words, begin_plan)
         except OverweaveError as e:
             self.log.append(f"    at {self.cut_step}: {e}" if self.cut_step else f"    {e}")
             self.error, failures = e, getattr(e, "failures", [e])
@@ -177,18 +178,35 @@ class Operator(Witness):
         finally:
             for host in self.hosts:
                 host.on_send, host.engine.fails_to_start = lambda data: data, False
+        if not IS_FORMER:
+            self._examine_stops(ran.planned)
         return DONE
+
+    def examine_start(self, host, container):
+        super().examine_start(host, container)
+        is_server = container.service and container.own_exit_code is None and not container.is_one_off
+        if is_server and container.config["network_mode"] != "none":
+            self._started.append((container, container.starts))
+
+    def _examine_stops(self, planned):
+        """Require that a change has stopped nothing that it had started itself, unless its plan says so."""
+        notes = (note for project in planned.projects for note in project.notes if "stop twice" in note)
+        announced = {name for note in notes for name in note.rpartition(": ")[2].split(", ")}
+        for container, starts in self._started:
+            has_stopped = not container.is_running or container.starts != starts
+            if has_stopped and container.service not in announced:
+                self.broken.append(f"{container.name} has stopped again in the run that started it")
 
     def _run_as_cluster(self, session, words, begin_plan):
         """Run a command, and call each service a cluster of which it asks that. Tied ones stay refused."""
         try:
-            tool.run_command(session, ComposeSource(self.folder), words, begin_plan)
+            return tool.run_command(session, ComposeSource(self.folder), words, begin_plan)
         except OverweaveError as e:
             untied = (f for f in getattr(e, "failures", [e]) if "are tied" not in f.message)
             if not (answers := [word for f in untied for word in re.findall(r"`--members (\S+)`", f.hint)]):
                 raise
             answered = [*words, *(f"--members={service}" for service in answers)]
-            tool.run_command(session, ComposeSource(self.folder), answered, begin_plan)
+            return tool.run_command(session, ComposeSource(self.folder), answered, begin_plan)
 
     def _arm_cut(self, name, what, messages):
         """When the chosen step begins, let its host's connection end after some more messages."""

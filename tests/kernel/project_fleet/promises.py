@@ -8,6 +8,7 @@
    even version migrates the data, and the others only add rows.
 4. No client reaches a database that fails over before it has its backup.
 5. After the first printed remedy of each refusal, a service goes on with every row that is not lost for good.
+6. No service stops twice in a change that succeeds, unless the plan says so.
 """
 
 from __future__ import annotations

@@ -13,7 +13,6 @@ from overweave.core.model import Batch
 from overweave.fleet.interface.backend import PerHostNetworks
 from overweave.fleet.interface.traits import Traits, Words
 from overweave.network.base_backend import BaseBackend
-from overweave.network.planning.replacement import add_reconnections
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
@@ -112,9 +111,7 @@ class RoutedBackend(BaseBackend):
         return segments.plan_segments(facts, networks, ahead=ahead)
 
     def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
-        """Return the plan with steps that reconnect containers if it replaces the network, and with a list of
-        the connections that a new access policy would block."""
-        plan = add_reconnections(session, facts, plan)
+        """Return the plan with a list of the connections that a new access policy would block."""
         if not any(isinstance(step, SetPolicy) and step.rules for step in plan.steps):
             return plan
         from .cuts import add_cut_connections

@@ -129,9 +129,7 @@ def plan_and_check_networks(
     # An encrypted network needs ESP.
     opening = Plan() if selection.ahead else plan_firewall_opening(facts)
     plan = Plan(opening.stages + reconciliation.plan.stages)
-    pinned = {(project.name, service) for project in selection.projects for service in project.pinned}
-    replaced = {container for project in selection.projects for container in project.replaced}
-    plan = plan if refused else add_reconnections(session, facts, plan, pinned, replaced)
+    plan = plan if refused else add_reconnections(session, facts, plan, selection.projects)
     if selection.restarts and reconciliation.harmed:
         plan = add_engine_restarts(plan, facts, reconciliation.harmed)
         reconciliation = replace(reconciliation, harmed=())

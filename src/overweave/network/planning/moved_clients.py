@@ -3,7 +3,7 @@
 A program may remember the address of its server, or listen at its own, and a connection whose address has
 gone hangs for a quarter of an hour. A restart cures all three, for containers of any origin. A server
 that `up` is about to replace is spared it: its dead connections are ended, and it serves on until then. A
-worker stays stopped until then.
+proxy also reloads, to look its servers up again. A worker stays stopped until then.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from overweave.remote.facts.docker.containers import get_sandbox_owner
 from overweave.remote.facts.docker.engine import MANAGED_LABELS, Container
 from overweave.remote.facts.docker.sockets import SocketUse
 from overweave.remote.steps.endpoints import DetachContainer
-from overweave.remote.steps.moved_containers import EndLostConnections, Restart, Waves
+from overweave.remote.steps.moved_containers import RELOAD_SIGNALS, EndLostConnections, Restart, Waves
 
 DEPENDS_ON = "com.docker.compose.depends_on"
 HEALTHY, COMPLETED = "service_healthy", "service_completed_successfully"
@@ -126,7 +126,7 @@ class Mover:
 class MovedClients:
     """``neighbourhoods`` has the steps that detach containers, in groups that could call each other. After
     the move, `up` starts the ``following`` pairs of a project and a service, and gives the ``replaced``
-    containers successors.
+    containers successors. Those have the name of their program if they are proxies.
 
     ``outdated`` has the pairs of a host and a network that the other hosts have replaced already. Their
     servers are not among the movers, and may have other addresses by now.
@@ -138,10 +138,10 @@ class MovedClients:
         neighbourhoods: Sequence[Sequence[DetachContainer]],
         following: Collection[tuple[str, str]] = (),
         outdated: Collection[tuple[str, str]] = (),
-        replaced: Collection[Key] = (),
+        replaced: Mapping[Key, str] | None = None,
     ) -> None:
         self._outdated = outdated
-        self._replaced = replaced
+        self._replaced = replaced or {}
         self._movers = {mover.key: mover for mover in movers if mover.is_users}
         self._left_to_up = {m.key for m in movers if m.service in following and not m.is_one_off}
         self._affected: set[Key] = set()
@@ -151,10 +151,11 @@ class MovedClients:
         self._fixed = {(s.host, s.container) for s in moves if s.fixed_addresses and s.pins is None}
         for steps in neighbourhoods:
             self._examine([step for step in steps if (step.host, step.container) in self._movers])
-        candidates = (self._movers[key] for key in self._affected.intersection(replaced))
+        candidates = (self._movers[key] for key in self._affected.intersection(self._replaced))
         self._waiting = {
             m.key for m in candidates if m.can_serve_on and not (m.obstacle or self._list_sidecars(m))
         }
+        self._reloading = {key for key in self._waiting if self._replaced[key] in RELOAD_SIGNALS}
 
     def _examine(self, steps: Sequence[DetachContainer]) -> None:
         """Note the containers that may hold an address which changes, and the stopped ones that they may
@@ -196,9 +197,8 @@ class MovedClients:
         a database would keep the locks of a connection that nobody closes."""
         servers = [key for key in self._lost if key not in self._affected and self._movers[key].may_listen]
         for key in sorted((*self._waiting, *servers)) if self._waiting else ():
-            started = (
-                get_nested(self._movers[key].details, "State", "StartedAt") if key in self._waiting else ""
-            )
+            is_owed = key in self._waiting - self._reloading
+            started = get_nested(self._movers[key].details, "State", "StartedAt") if is_owed else ""
             if self._lost[key] or started:
                 host, name = key
                 yield EndLostConnections(
@@ -206,13 +206,14 @@ class MovedClients:
                 )
 
     def list_waves(self, *, with_waiting: bool = False) -> Waves:
-        """Return the containers that restart, each after those that it depends on. A rollback restarts them
-        ``with_waiting``, since these then get no successors.
+        """Return the containers that restart or reload, each after those that it depends on. A rollback
+        restarts them ``with_waiting``, since these then get no successors.
 
         Those with published ports come last, unless others need them: a proxy seldom names its servers, least
         of all those of other projects.
         """
-        movers = [*self._iter_restarting(self._affected if with_waiting else self._affected - self._waiting)]
+        spared, reloading = (set(), set()) if with_waiting else (self._waiting, self._reloading)
+        movers = [*self._iter_restarting(self._affected - spared | reloading)]
         needs = {
             mover.key: {
                 other.key: condition
@@ -238,12 +239,13 @@ class MovedClients:
                 *mover.key,
                 is_paused=mover.container.paused,
                 is_awaited=mover.key in awaited,
-                has_fixed_address=mover.key in self._fixed,
+                has_fixed_address=mover.key in self._fixed - reloading,
                 is_worker=is_worker,
                 replaced_id=mover.container.id
                 if is_worker and is_plain and mover.key in self._replaced
                 else "",
                 is_left_to_up=mover.key in self._left_to_up,
+                proxy=self._replaced[mover.key] if mover.key in reloading else "",
                 owner=next(
                     (other.container.name for other in movers if mover.shares_namespace_of(other)), ""
                 ),

@@ -11,6 +11,7 @@ from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network, ip_address, ip_network
 from typing import TYPE_CHECKING, Any
 
+from overweave.core.compose import ComposeProject
 from overweave.core.declared_networks import BRIDGE, OVERLAY
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.grouping import group_by_key
@@ -58,19 +59,14 @@ Place = tuple[str, str]
 
 
 def add_reconnections(
-    session: Session,
-    facts: FleetFacts,
-    plan: Plan,
-    pinned: Collection[tuple[str, str]] = (),
-    replaced: Collection[tuple[str, str]] = (),
+    session: Session, facts: FleetFacts, plan: Plan, projects: Sequence[ComposeProject]
 ) -> Plan:
     """Return the plan with steps that move the containers of the replaced networks, and restart those that
     may remember addresses. Raises `Refused`, or `FleetError` with several of them, if a container could not
     be reattached.
 
-    The services of `up` get pins, so that they need no second restart for that. ``pinned`` has those of
-    an `up` that is under way, each with its project, and ``replaced`` the containers that it is going to
-    replace, each with its host.
+    The services of `up` get pins, so that they need no second restart for that. The ``projects`` say
+    which services an `up` under way adds to these, and which containers it is going to replace.
     """
     successors, rejoining = _find_successors(facts, plan), _list_rejoining(plan)
     if not (successors or rejoining):
@@ -85,6 +81,8 @@ def add_reconnections(
     from .moved_clients import MovedClients
     from .moved_pins import give_pins
 
+    pinned = {(project.name, service) for project in projects for service in project.pinned}
+    replaced = {key: proxy for project in projects for key, proxy in project.replaced.items()}
     places = group_by_key((*successors, *((step.host, step.network) for step in rejoining)))
     found = session.each(places, lambda host: _inspect_movers(session, facts, host, places[host])).all()
     movers = [mover for own in found.values() for mover in own]
@@ -98,13 +96,10 @@ def add_reconnections(
     outdated = {(host, network.name) for host, network in find_outdated_networks(facts)}
     clients = MovedClients(movers, _group_neighbours(facts, [*moves, *rejoining]), pinned, outdated, replaced)
     detached = {place: [*map(clients.describe_fate, steps)] for place, steps in detached.items()}
-    waves = clients.list_waves()
+    waves, undone = clients.list_waves(), clients.list_waves(with_waiting=True)
     start = StartMovedContainers("", RESTART_REASON, leave_out_replaced(waves))
-    hosts = dict.fromkeys(restart.host for wave in waves for restart in wave)
-    stops = [
-        StopMovedContainers(host, RESTART_REASON, waves, clients.list_waves(with_waiting=True))
-        for host in hosts
-    ]
+    hosts = dict.fromkeys(restart.host for wave in undone for restart in wave)
+    stops = [StopMovedContainers(host, RESTART_REASON, waves, undone) for host in hosts]
     restarts = [
         Stage("connections", tuple(clients.plan_resets()), guarded=True),
         Stage("restarts", (start,) if start.waves else (), guarded=True),

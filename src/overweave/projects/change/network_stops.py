@@ -16,25 +16,51 @@ from .plan import ChangePlan
 NETWORK_CHANGE = Obstacle("changes", subject="its network")
 
 
-def list_replaced_containers(project: ProjectPlan) -> tuple[tuple[str, str], ...]:
+def list_replaced_containers(project: ProjectPlan) -> dict[tuple[str, str], str]:
     """Return the hosts and names of the containers that a plan stops, and that can wait for that on a new
-    network. A proxy remembers its servers' addresses, and a member those of its fellows. A tunnel looks like
-    a worker, and brings visitors."""
-    stopped = {(step.host, name) for step in project.changes.steps for name in step.restarts}
+    network, each with its program if it is a proxy. A member takes its turn only beside fellows that have
+    found each other again. A tunnel looks like a worker, and brings visitors."""
+    stopped = _list_stopped(project.changes)
     members = {name for names in project.members for name in names}
-    return tuple(
-        (host, container.name)
+    return {
+        (host, container.name): state.proxies.get(container.service, "")
         for host, state in project.states.items()
         for container in state.containers
-        if (host, container.name) in stopped and container.service not in (*state.proxies, *members)
+        if (host, container.name) in stopped and container.service not in members
         if not TUNNEL_IMAGE.search(container.image)
-    )
+    }
 
 
 def add_network_stops(planned: ChangePlan, networks: Plan) -> ChangePlan:
-    """Return a plan in which no service that the ``networks`` take down is updated without downtime."""
-    disturbed = {*_list_disturbed(networks)}
-    return replace(planned, projects=[_correct_strategies(p, disturbed) for p in planned.projects])
+    """Return a plan in which no service that the ``networks`` take down is updated without downtime,
+    and which names those that stop twice."""
+    disturbed, restarted = {*_list_disturbed(networks)}, _list_restarted(networks)
+    projects = (_correct_strategies(project, disturbed) for project in planned.projects)
+    return replace(planned, projects=[_note_second_stops(project, restarted) for project in projects])
+
+
+def _list_stopped(plan: Plan) -> set[tuple[str, str]]:
+    return {(step.host, name) for step in plan.steps for name in step.restarts}
+
+
+def _list_restarted(networks: Plan) -> set[tuple[str, str]]:
+    """Return the host and the name of each container that is stopped, and started again."""
+    if not (stopped := _list_stopped(networks)):
+        return stopped
+    # Imported late: the networks seldom stop a container.
+    from overweave.remote.steps.moved_containers import StopMovedContainers
+
+    waves = (wave for step in networks.steps if isinstance(step, StopMovedContainers) for wave in step.waves)
+    return stopped - {(r.host, r.name) for wave in waves for r in wave if r.replaced_id}
+
+
+def _note_second_stops(project: ProjectPlan, restarted: set[tuple[str, str]]) -> ProjectPlan:
+    twice = restarted and restarted & _list_stopped(project.changes)
+    names = {c.service for at, s in project.states.items() for c in s.containers if (at, c.name) in twice}
+    if not names:
+        return project
+    note = f"these stop twice, for the networks and then for the release: {', '.join(sorted(names))}"
+    return replace(project, notes=[*project.notes, note])
 
 
 def _list_disturbed(networks: Plan) -> Iterator[tuple[str, str]]:

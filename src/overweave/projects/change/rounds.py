@@ -18,7 +18,7 @@ from overweave.projects.planning.intent import Intent
 from overweave.projects.planning.members import SetChange
 from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.steps.members import Member
-from overweave.projects.steps.services import StopServices
+from overweave.projects.steps.services import StartServices, StopServices
 from overweave.projects.survey.facts import find_placement
 from overweave.remote.steps import Plan, Stage, Step
 
@@ -56,7 +56,10 @@ def plan_round(session: Session, change: Change, orders: Sequence[Order], *, is_
         # One member may need the port of another. The whole plan asks for consent.
         return Round(whole, orders, whole)
     later = Stage("next rounds", tuple(s for p in whole.projects for s in _foresee_stops(p, interim[p.name])))
-    projects = [replace(p, notes=own.notes) for p, own in zip(whole.projects, planned.projects, strict=True)]
+    projects = [
+        replace(p, notes=[*own.notes, *_describe_second_stops(own, p)])
+        for p, own in zip(whole.projects, planned.projects, strict=True)
+    ]
     return Round(
         replace(planned, change=change),
         now,
@@ -144,6 +147,20 @@ def _order_rest(order: Order, project: ProjectPlan) -> Order:
     """Return the order that only brings a project's services to their places."""
     final = {name: _list_final_hosts(project, order.intent, name) for name in project.hosts}
     return _add_wishes(replace(order, intent=replace(order.intent, forced=(), pull=False)), final)
+
+
+def _describe_second_stops(now: ProjectPlan, whole: ProjectPlan) -> Iterator[str]:
+    """Yield the note on the services that a round updates on a host which they leave later. Each round ends
+    with a whole release, so that no undo and no rollback returns to a cluster of two versions."""
+    steps = (step for step in now.rollout.steps if isinstance(step, StartServices))
+    names = {
+        container.service
+        for step in steps
+        for container in now.states[step.host].containers
+        if container.name in step.restarts and step.host not in whole.hosts[container.service]
+    }
+    if names:
+        yield f"these stop twice, for the release and then for their move: {', '.join(sorted(names))}"
 
 
 def _foresee_stops(project: ProjectPlan, interim: Mapping[str, Sequence[str]]) -> Iterator[Step]:

@@ -43,6 +43,40 @@ for address; do
 done
 """
 """It prints what is left. A kernel may lack the means, and ss does not say so."""
+RELOAD_SIGNALS = {
+    **dict.fromkeys(("nginx", "nginx-debug", "angie", "openresty"), "HUP"),
+    **dict.fromkeys(("httpd", "apache2"), "USR1"),
+    "haproxy": "USR2",
+}
+"""At these, a proxy's master starts new workers, which look their servers up again. Caddy needs none: it asks
+for each connection."""
+_RELOAD = """\
+list_children() { grep -l "^PPid:[[:space:]]*$1\\$" /proc/[0-9]*/status 2> /dev/null | cut -d/ -f3; }
+find_masters() {
+  if [ "$(cat "/proc/$1/comm" 2> /dev/null)" = "$program" ]; then echo "$1"; return; fi
+  for child in $(list_children "$1"); do find_masters "$child"; done
+}
+reload() {
+  workers=$(list_children "$1")
+  [ -n "$workers" ] || return 1
+  # The name of a server that has just started may not resolve yet.
+  for try in 1 2 3; do
+    kill -s "$signal" "$1" || return 1
+    for look in 1 2 3 4 5; do
+      sleep 0.3
+      list_children "$1" | grep -qvxF "$workers" && return 0
+    done
+  done
+  return 1
+}
+program=$2 signal=$3
+masters=$(find_masters "$1")
+[ -n "$masters" ] || exit 0
+for master in $masters; do reload "$master" || exit 0; done
+# The old workers would wait a minute for the old addresses.
+nsenter -t "$1" -n ss -K -t state syn-sent > /dev/null 2>&1
+echo reloaded
+"""
 
 
 class Restart(NamedTuple):
@@ -53,6 +87,7 @@ class Restart(NamedTuple):
     - ``is_worker``: nobody calls or needs it. It stops first, so that visitors don't wait for its last job.
     - ``is_left_to_up``: `up` goes on to start it, perhaps with the server or the files that it lacks now.
     - ``replaced_id``: its ID, if it is a worker that stays stopped until `up` starts its successor.
+    - ``proxy``: its program, if it only reloads, and runs on until `up` starts its successor.
     - ``owner``: the container whose namespace it shares. It can start only while that runs.
     """
 
@@ -65,6 +100,7 @@ class Restart(NamedTuple):
     is_left_to_up: bool = False
     owner: str = ""
     replaced_id: str = ""
+    proxy: str = ""
 
 
 Waves = Sequence[Sequence[Restart]]
@@ -102,22 +138,29 @@ def _select_host(waves: Waves, host: str) -> Waves:
 @frozen
 class StopMovedContainers(HostStep):
     """Stop a host's containers, the clients first, while they still reach each other. A rollback restarts
-    those of ``undone``, if it has further ones."""
+    those of ``undone``, which also has the ones that run on."""
 
     waves: Waves = field(repr=False)
     undone: Waves = field(default=(), repr=False)
 
     def __str__(self) -> str:
-        return f"stop {', '.join(self.restarts)} for a moment"
+        if self.restarts:
+            return f"stop {', '.join(self.restarts)} for a moment"
+        names = (restart.name for wave in _select_host(self.undone, self.host) for restart in wave)
+        return f"let {', '.join(names)} run on, unless the host rolls back"
+
+    @property
+    def _stops(self) -> Waves:
+        waves = _order_stops(_select_host(self.waves, self.host))
+        return [[restart for restart in wave if not restart.proxy] for wave in waves]
 
     @property
     def restarts(self) -> tuple[str, ...]:
-        own = _select_host(self.waves, self.host)
-        return tuple(restart.name for wave in _order_stops(own) for restart in wave)
+        return tuple(restart.name for wave in self._stops for restart in wave)
 
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
-        for wave in _order_stops(_select_host(self.waves, self.host)):
+        for wave in self._stops:
             names = (restart.name for restart in wave if not restart.has_fixed_address)
             context.each(names, lambda name: call_ignoring_404(engine.stop_container, name))
 
@@ -189,13 +232,16 @@ class RestartMovedContainer(HostStep):
 
 @frozen
 class StartMovedContainers(MeshStep):
-    """Start the containers of all hosts, wave by wave, and see that they keep running."""
+    """Start or reload the containers of all hosts, wave by wave, and see that they keep running."""
 
     waves: Waves = field(repr=False)
 
     def __str__(self) -> str:
-        groups = (", ".join(dict.fromkeys(restart.name for restart in wave)) for wave in self.waves)
-        return f"start {', then '.join(groups)} again"
+        groups = (", ".join(dict.fromkeys(r.name for r in wave if not r.proxy)) for wave in self.waves)
+        started = ", then ".join(filter(None, groups))
+        reloaded = ", ".join(dict.fromkeys(restart.name for restart in self._all if restart.proxy))
+        parts = (started and f"start {started} again", reloaded and f"reload {reloaded}")
+        return ", and ".join(filter(None, parts))
 
     @property
     def _all(self) -> list[Restart]:
@@ -222,6 +268,9 @@ class StartMovedContainers(MeshStep):
 
     def _start(self, context: StepContext, restarts: Sequence[Restart]) -> None:
         def start_container(restart: Restart) -> None:
+            if restart.proxy and (pid := _read_state(context, restart).get("Pid")):
+                _reload_proxy(context, restart, pid)
+                return
             if not restart.owner:
                 StartContainers(restart.host, self.why, (restart.name,)).run(context)
                 return
@@ -261,6 +310,14 @@ class StartMovedContainers(MeshStep):
 def _read_state(context: StepContext, restart: Restart) -> Json:
     """Return a container's state; nothing if it is gone."""
     return (call_ignoring_404(context.engine(restart.host).container, restart.name) or {}).get("State") or {}
+
+
+def _reload_proxy(context: StepContext, restart: Restart, pid: int) -> None:
+    """Have a running proxy look its servers up again. One that gets no new workers restarts."""
+    script = change_script(_RELOAD, str(pid), restart.proxy, RELOAD_SIGNALS[restart.proxy])
+    if context.do(restart.host, script).stdout.strip() != "reloaded":
+        context.progress(restart.host, f"{restart.name} restarts, because it does not reload")
+        call_ignoring_404(context.engine(restart.host).restart_container, restart.name)
 
 
 def _needs_namespace(restart: Restart, states: States) -> bool:

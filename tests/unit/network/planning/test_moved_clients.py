@@ -17,7 +17,11 @@ from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.docker.sockets import MAX_SOCKETS, SocketUse, parse_socket_use
 from overweave.remote.steps import Stage, StopContainers, make_plan
 from overweave.remote.steps.endpoints import RESTART_REASON, DetachContainer
-from overweave.remote.steps.moved_containers import StopMovedContainers, leave_out_replaced
+from overweave.remote.steps.moved_containers import (
+    StartMovedContainers,
+    StopMovedContainers,
+    leave_out_replaced,
+)
 
 SERVER = SocketUse(listens=True)
 CLIENT = SocketUse(has_sent_datagrams=True)
@@ -96,7 +100,7 @@ def test_server_that_the_run_replaces_serves_on_without_its_dead_connections(use
     app = replace(app, details={**app.details, "State": {"StartedAt": "noon"}})
     movers = make_mover("proxy", PROXY, "app"), app, make_mover("db", SERVER)
     steps = [DetachContainer("host1", "", mover.container.name, "shop", {}) for mover in movers]
-    clients = MovedClients(movers, [steps], replaced={("host1", "app")})
+    clients = MovedClients(movers, [steps], replaced={("host1", "app"): ""})
 
     def list_names(waves):
         return [restart.name for wave in waves for restart in wave]
@@ -112,13 +116,32 @@ def test_server_that_the_run_replaces_serves_on_without_its_dead_connections(use
     ] * is_spared
 
 
-@pytest.mark.parametrize(("replaced", "started"), [((), [["worker"]]), ({("host1", "worker")}, [])])
+@pytest.mark.parametrize(("replaced", "started"), [({}, [["worker"]]), ({("host1", "worker"): ""}, [])])
 def test_worker_that_the_run_replaces_stops_in_good_order_and_stays_stopped(replaced, started):
     steps = [DetachContainer("host1", "", name, "shop", {}) for name in ("worker", "db")]
     movers = make_mover("worker", CLIENT), make_mover("db", SERVER)
     waves = MovedClients(movers, [steps], replaced=replaced).list_waves()
     assert StopMovedContainers("host1", "", waves).restarts == ("worker",)
     assert [[restart.name for restart in wave] for wave in leave_out_replaced(waves)] == started
+
+
+@pytest.mark.parametrize(
+    ("program", "stopped", "start"),
+    [
+        ("nginx", ("app",), "start app again, and reload proxy"),
+        ("haproxy", ("app",), "start app again, and reload proxy"),
+        ("caddy", ("app",), "start app again"),
+        (None, ("proxy", "app"), "start app, then proxy again"),
+    ],
+)
+def test_proxy_that_the_run_replaces_runs_on_and_restarts_in_a_rollback(program, stopped, start):
+    movers = make_mover("proxy", PROXY, "app"), make_mover("app", PROXY)
+    steps = [DetachContainer("host1", "", mover.container.name, "shop", {}) for mover in movers]
+    clients = MovedClients(movers, [steps], replaced={("host1", "proxy"): program} if program else {})
+    stop = StopMovedContainers("host1", "", clients.list_waves(), clients.list_waves(with_waiting=True))
+    assert (stop.restarts, str(StartMovedContainers("", "", stop.waves))) == (stopped, start)
+    assert clients.describe_fate(steps[0]).runs_on is bool(program)
+    assert "docker stop proxy" in str(stop.undo())
 
 
 def test_client_on_a_returning_host_restarts_for_the_servers_that_have_moved_without_it():

@@ -41,7 +41,7 @@ def plan_take_over(driver, connections=()):
         Stage("containers on networks", tuple(connections), guarded=True),
         Stage("anchors", tuple(RunContainer(host, "", "anchor", {}) for host in HOSTS), guarded=True),
     )
-    return add_reconnections(open_session(site), facts, plan)
+    return add_reconnections(open_session(site), facts, plan, ())
 
 
 def locate_steps(plan, host, kind):
