@@ -1,3 +1,3 @@
 """Container networks and Compose projects across plain Docker hosts."""
 
-__version__ = "0.8.2"
+__version__ = "0.9.0"
