@@ -21,7 +21,7 @@ print(json.dumps([watch.review_result(result._replace(port=port)).check for port
 def review_probes(host, problem):
     """Return the checks under which a new process reports a listed port and another one."""
     host.engine.locate("/mnt/probe.py").write_text(PROBE)
-    host.do(f"mkdir -p /run/overweave/cache; {sys.executable} /mnt/probe.py '{problem}' > /mnt/found")
+    host.do(f"{sys.executable} /mnt/probe.py '{problem}' > /mnt/found")
     return json.loads(host.engine.locate("/mnt/found").read_text())
 
 
@@ -29,5 +29,6 @@ def test_only_a_listed_port_that_has_been_open_fails_when_it_is_closed(project_h
     shop = Shop(project_hosts, tmp_path / "shop")
     write_api(shop, "http", "shop.test")
     run(shop, "up", visits=LISTED)
+    shop.b.do("mount -o remount,rw /run/overweave/cache")
     assert review_probes(shop.b, "no answer") == review_probes(shop.b, "") == ["ports.remote"] * 2
     assert review_probes(shop.b, "no answer") == ["ports.listed", "ports.remote"]

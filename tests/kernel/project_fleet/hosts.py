@@ -11,15 +11,17 @@ import subprocess
 import sys
 import threading
 import traceback
+from functools import cache
 from pathlib import Path
 
 from tests.kernel.project_fleet.compose_files import DockerError
 from tests.kernel.project_fleet.containers import Script
 from tests.kernel.project_fleet.engine import Engine
 
+from overweave.agent.runtime.cache import CACHE_FOLDER, write_cached
 from overweave.core.command import Command, CommandResult
 from overweave.core.errors import CommandFailed
-from overweave.remote.agent import LOADER
+from overweave.remote.agent import AGENT_ROOT, LOADER
 
 FOLDERS = ("/srv", "/mnt")
 KEEPER = """\
@@ -55,6 +57,16 @@ def skip(seconds):
 skip.total, time.sleep, time.monotonic = 0, skip, lambda real=time.monotonic: real() + skip.total
 """
 """The hosts' program sleeps only to wait for containers, and these never change by themselves."""
+
+
+@cache
+def _compile_agent():
+    """Return the cache's entry for each module that a host may run."""
+    entries = []
+    for file in AGENT_ROOT.rglob("*.py"):
+        path, text = str(file.relative_to(AGENT_ROOT.parent)), file.read_text()
+        entries.append((path.replace("/", "."), text, compile(text, path, "exec", dont_inherit=True)))
+    return entries
 
 
 class ApiHandler(socketserver.StreamRequestHandler):
@@ -197,6 +209,15 @@ class Host:
         (programs / "python3.8").symlink_to(os.path.realpath(sys.executable))
         for program in ("systemctl", "journalctl", "logger"):
             (programs / program).symlink_to("/bin/true")
+        self._fill_cache()
+
+    def _fill_cache(self):
+        """Give the host the compiled modules of a deployed one: compiling them is most of a program's start.
+        The cache is read-only, so that no test leaves notes for the next."""
+        self.do(f"mkdir -p {CACHE_FOLDER}; mount -t tmpfs none {CACHE_FOLDER}")
+        for entry in _compile_agent():
+            write_cached(*entry, f"{self.root}{CACHE_FOLDER}")
+        self.do(f"mount -o remount,ro {CACHE_FOLDER}")
 
     def _open(self, words, **streams):
         command = ("nsenter", f"--mount=/proc/{self._keeper.pid}/ns/mnt", *words)
