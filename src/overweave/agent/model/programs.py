@@ -13,12 +13,15 @@ class Program(NamedTuple):
     - ``processes``: if it is a proxy, the kernel's names for its processes.
     - ``prefix``: how the labels begin by which it finds containers, if it does.
     - ``variables``: those by which it finds them.
+    - ``reload_signal``: makes its master start new workers, which look their servers up again. Caddy needs
+      none: it asks for each connection.
     """
 
     name: str
     processes: tuple[str, ...] = ()
     prefix: str = ""
     variables: tuple[str, ...] = ()
+    reload_signal: str = ""
 
 
 PROGRAMS = (
@@ -26,15 +29,18 @@ PROGRAMS = (
     Program(CADDY, ("caddy",), prefix="caddy"),
     Program(NGINX_PROXY, ("nginx",), variables=("VIRTUAL_HOST", "VIRTUAL_HOST_MULTIPORTS")),
     Program("prometheus", prefix="prometheus"),
-    Program("nginx", ("nginx", "nginx-debug")),
-    Program("httpd", ("apache2", "httpd", "httpd.event", "httpd.worker", "httpd.prefork")),
-    Program("varnish", ("varnishd",)),
-    *(
-        Program(name, (name,))
-        for name in ("openresty", "angie", "haproxy", "lighttpd", "caddy", "envoy", "cloudflared")
+    Program("nginx", ("nginx", "nginx-debug"), reload_signal="HUP"),
+    Program("openresty", ("openresty",), reload_signal="HUP"),
+    Program("angie", ("angie",), reload_signal="HUP"),
+    Program("haproxy", ("haproxy",), reload_signal="USR2"),
+    Program(
+        "httpd", ("apache2", "httpd", "httpd.event", "httpd.worker", "httpd.prefork"), reload_signal="USR1"
     ),
+    Program("varnish", ("varnishd",)),
+    *(Program(name, (name,)) for name in ("lighttpd", "caddy", "envoy", "cloudflared")),
 )
 PROXY_PROCESSES = {name for program in PROGRAMS for name in program.processes}
+RELOAD_SIGNALS = {name: p.reload_signal for p in PROGRAMS if p.reload_signal for name in p.processes}
 ROUTERS = {p.name: p for p in PROGRAMS if p.processes and (p.prefix or p.variables)}
 """The proxies that find their services by themselves."""
 LABEL_PREFIXES = {program.name: program.prefix for program in PROGRAMS if program.prefix}

@@ -14,6 +14,7 @@ from shlex import quote
 from typing import Any
 
 from overweave.agent.model.addresses import OWN_NETWORK_STACKS
+from overweave.agent.model.programs import RELOAD_SIGNALS
 from overweave.agent.model.shared_containers import is_one_off
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -23,7 +24,7 @@ from overweave.remote.facts.docker.containers import get_sandbox_owner
 from overweave.remote.facts.docker.engine import MANAGED_LABELS, Container
 from overweave.remote.facts.docker.sockets import SocketUse
 from overweave.remote.steps.endpoints import DetachContainer
-from overweave.remote.steps.moved_containers import RELOAD_SIGNALS, EndLostConnections, Restart, Waves
+from overweave.remote.steps.moved_containers import EndLostConnections, Restart, Waves
 
 DEPENDS_ON = "com.docker.compose.depends_on"
 HEALTHY, COMPLETED = "service_healthy", "service_completed_successfully"

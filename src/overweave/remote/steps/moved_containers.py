@@ -17,6 +17,7 @@ from overweave.remote.undo import UndoRecord, format_recorded_container
 from .base import HostStep, MeshStep, abbreviate_names, no_undo
 from .containers import StartContainers
 from .context import StepContext
+from .proxy_reload import reload_proxy
 
 HEALTH_SECONDS = 120
 """For so long a container waits for one that it needs healthy. Then it starts in any case."""
@@ -43,40 +44,6 @@ for address; do
 done
 """
 """It prints what is left. A kernel may lack the means, and ss does not say so."""
-RELOAD_SIGNALS = {
-    **dict.fromkeys(("nginx", "nginx-debug", "angie", "openresty"), "HUP"),
-    **dict.fromkeys(("httpd", "apache2"), "USR1"),
-    "haproxy": "USR2",
-}
-"""At these, a proxy's master starts new workers, which look their servers up again. Caddy needs none: it asks
-for each connection."""
-_RELOAD = """\
-list_children() { grep -l "^PPid:[[:space:]]*$1\\$" /proc/[0-9]*/status 2> /dev/null | cut -d/ -f3; }
-find_masters() {
-  if [ "$(cat "/proc/$1/comm" 2> /dev/null)" = "$program" ]; then echo "$1"; return; fi
-  for child in $(list_children "$1"); do find_masters "$child"; done
-}
-reload() {
-  workers=$(list_children "$1")
-  [ -n "$workers" ] || return 1
-  # The name of a server that has just started may not resolve yet.
-  for try in 1 2 3; do
-    kill -s "$signal" "$1" || return 1
-    for look in 1 2 3 4 5; do
-      sleep 0.3
-      list_children "$1" | grep -qvxF "$workers" && return 0
-    done
-  done
-  return 1
-}
-program=$2 signal=$3
-masters=$(find_masters "$1")
-[ -n "$masters" ] || exit 0
-for master in $masters; do reload "$master" || exit 0; done
-# The old workers would wait a minute for the old addresses.
-nsenter -t "$1" -n ss -K -t state syn-sent > /dev/null 2>&1
-echo reloaded
-"""
 
 
 class Restart(NamedTuple):
@@ -269,7 +236,7 @@ class StartMovedContainers(MeshStep):
     def _start(self, context: StepContext, restarts: Sequence[Restart]) -> None:
         def start_container(restart: Restart) -> None:
             if restart.proxy and (pid := _read_state(context, restart).get("Pid")):
-                _reload_proxy(context, restart, pid)
+                reload_proxy(context, restart.host, restart.name, restart.proxy, pid)
                 return
             if not restart.owner:
                 StartContainers(restart.host, self.why, (restart.name,)).run(context)
@@ -310,14 +277,6 @@ class StartMovedContainers(MeshStep):
 def _read_state(context: StepContext, restart: Restart) -> Json:
     """Return a container's state; nothing if it is gone."""
     return (call_ignoring_404(context.engine(restart.host).container, restart.name) or {}).get("State") or {}
-
-
-def _reload_proxy(context: StepContext, restart: Restart, pid: int) -> None:
-    """Have a running proxy look its servers up again. One that gets no new workers restarts."""
-    script = change_script(_RELOAD, str(pid), restart.proxy, RELOAD_SIGNALS[restart.proxy])
-    if context.do(restart.host, script).stdout.strip() != "reloaded":
-        context.progress(restart.host, f"{restart.name} restarts, because it does not reload")
-        call_ignoring_404(context.engine(restart.host).restart_container, restart.name)
 
 
 def _needs_namespace(restart: Restart, states: States) -> bool:

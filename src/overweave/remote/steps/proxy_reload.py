@@ -1,0 +1,45 @@
+"""Has a running proxy look its servers up again."""
+
+from __future__ import annotations
+
+from overweave.agent.model.programs import RELOAD_SIGNALS
+from overweave.core.command import change_script
+from overweave.core.protocols import call_ignoring_404
+
+from .context import StepContext
+
+_RELOAD = """\
+list_children() { grep -l "^PPid:[[:space:]]*$1\\$" /proc/[0-9]*/status 2> /dev/null | cut -d/ -f3; }
+find_masters() {
+  if [ "$(cat "/proc/$1/comm" 2> /dev/null)" = "$program" ]; then echo "$1"; return; fi
+  for child in $(list_children "$1"); do find_masters "$child"; done
+}
+reload() {
+  workers=$(list_children "$1")
+  [ -n "$workers" ] || return 1
+  # The name of a server that has just started may not resolve yet.
+  for try in 1 2 3; do
+    kill -s "$signal" "$1" || return 1
+    for look in 1 2 3 4 5; do
+      sleep 0.3
+      list_children "$1" | grep -qvxF "$workers" && return 0
+    done
+  done
+  return 1
+}
+program=$2 signal=$3
+masters=$(find_masters "$1")
+[ -n "$masters" ] || exit 0
+for master in $masters; do reload "$master" || exit 0; done
+# The old workers would wait a minute for the old addresses.
+nsenter -t "$1" -n ss -K -t state syn-sent > /dev/null 2>&1
+echo reloaded
+"""
+
+
+def reload_proxy(context: StepContext, host: str, container: str, program: str, pid: int) -> None:
+    """Reload a container's proxy, at or below the process ``pid``. One that gets no new workers restarts."""
+    script = change_script(_RELOAD, str(pid), program, RELOAD_SIGNALS[program])
+    if context.do(host, script).stdout.strip() != "reloaded":
+        context.progress(host, f"{container} restarts, because it does not reload")
+        call_ignoring_404(context.engine(host).restart_container, container)
