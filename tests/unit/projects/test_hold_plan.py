@@ -16,8 +16,12 @@ from overweave.core.compose import DeclinedHolds
 from overweave.core.errors import InventoryError, UsageError
 from overweave.inventory.load import parse_fleet
 from overweave.projects.addresses.holds import EndedHold
-from overweave.projects.planning.holds import HoldGap, HoldOutlook, Stop, foresee_holds
+from overweave.projects.change.network_stops import add_network_stops
+from overweave.projects.change.plan import ChangePlan
+from overweave.projects.planning.holds import Stop, foresee_holds
 from overweave.projects.steps.services import ServiceStep
+from overweave.remote.steps import CreateNetwork, Stage, make_plan
+from overweave.remote.steps.endpoints import DetachContainer
 
 EMPTY = make_empty_record()["placement"]
 
@@ -95,9 +99,16 @@ def test_service_that_does_not_start_again_is_not_mentioned():
     assert foresee(targets="") == ([], [])
 
 
-def test_stop_for_a_network_takes_a_service_out_of_the_promise():
-    outlook = HoldOutlook(["db", "web"], [HoldGap("web", "from b", "skipped")])
-    assert outlook.exclude_services({"web", "beat"}, "why") == (["db"], [("web", "", "why")])
+@pytest.mark.parametrize("driver", ["overlay", "bridge"])
+def test_callers_wait_for_the_release_of_a_service_but_not_for_its_new_network(tmp_path, driver):
+    project = plan_update(tmp_path, make_state(ports="80->80/tcp", is_attached=False))
+    spec = {"Driver": driver, "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}}
+    steps = DetachContainer("a", "", "web", "net", {}), CreateNetwork("a", "", "net", spec)
+    planned = ChangePlan(None, [project], project.changes, make_plan(), False, True, (), ())
+    said = read_words(render_placements(add_network_stops(planned, make_plan(Stage("", steps))).projects))
+    assert "stopped first: web (it has no health check) callers wait for web," in said
+    assert "to web while the network changes (the hold begins later)" in said
+    assert ("to web from containers" in said) == (driver == "bridge")
 
 
 def test_plan_says_who_waits_and_keeps_the_remedy_for_verbose(tmp_path):

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from overweave.agent.model.addresses import can_pin
 from overweave.projects.hosts.unvisited import TUNNEL_IMAGE
 from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.reading.model import Obstacle
-from overweave.remote.steps import Plan
+from overweave.remote.steps import CreateNetwork, Plan
 from overweave.remote.steps.endpoints import DetachContainer
 
 from .plan import ChangePlan
@@ -35,7 +36,8 @@ def add_network_stops(planned: ChangePlan, networks: Plan) -> ChangePlan:
     """Return a plan in which no service that the ``networks`` take down is updated without downtime,
     and which names those that stop twice."""
     disturbed, restarted = {*_list_disturbed(networks)}, _list_restarted(networks)
-    projects = (_correct_strategies(project, disturbed) for project in planned.projects)
+    joining = _list_joining(networks)
+    projects = (_correct_strategies(project, disturbed, joining) for project in planned.projects)
     return replace(planned, projects=[_note_second_stops(project, restarted) for project in projects])
 
 
@@ -70,16 +72,30 @@ def _list_disturbed(networks: Plan) -> Iterator[tuple[str, str]]:
         yield from ((step.host, name) for name in names)
 
 
-def _correct_strategies(project: ProjectPlan, disturbed: set[tuple[str, str]]) -> ProjectPlan:
-    down = {
+def _list_joining(networks: Plan) -> set[tuple[str, str]]:
+    """Return the host and the name of each container that moves to a network which spans hosts."""
+    moves = [step for step in networks.steps if isinstance(step, DetachContainer)]
+    created = (step for step in networks.steps if moves and isinstance(step, CreateNetwork))
+    local = {(step.host, step.name) for step in created if not can_pin(step.spec)}
+    return {(step.host, step.container) for step in moves if (step.host, step.network) not in local}
+
+
+def _list_running_services(project: ProjectPlan, containers: set[tuple[str, str]]) -> set[str]:
+    return {
         container.service
         for host, state in project.states.items()
         for container in state.containers
-        if container.is_running and (host, container.name) in disturbed
+        if container.is_running and (host, container.name) in containers
     }
+
+
+def _correct_strategies(
+    project: ProjectPlan, disturbed: set[tuple[str, str]], joining: set[tuple[str, str]]
+) -> ProjectPlan:
+    down = _list_running_services(project, disturbed)
     strategies = {
         name: found.add_obstacles([NETWORK_CHANGE]) if name in down and found.starts_first else found
         for name, found in project.strategies.items()
     }
-    holds = project.holds.exclude_services(down, "its network changes")
+    holds = project.holds.add_network_change(down, _list_running_services(project, joining))
     return replace(project, strategies=strategies, in_turns={*project.in_turns} - down, holds=holds)

@@ -47,11 +47,13 @@ class HoldOutlook(NamedTuple):
         """Return whether all callers of a service wait."""
         return name in self.services and all(gap.service != name for gap in self.gaps)
 
-    def exclude_services(self, names: Collection[str], why: str) -> HoldOutlook:
-        """Return the outlook if these services also stop without a hold."""
-        lost = [HoldGap(name, "", why) for name in self.services if name in names]
-        gaps = (gap for gap in self.gaps if not (gap.calls and gap.service in names))
-        return HoldOutlook([name for name in self.services if name not in names], [*gaps, *lost])
+    def add_network_change(self, disturbed: Collection[str], joining: Collection[str]) -> HoldOutlook:
+        """Return the outlook if, before their holds, some services are ``disturbed`` by a new network, and
+        some are ``joining`` one of the fleet's."""
+        gaps = {g for g in self.gaps if not (g.calls and g.why == NOT_ON_FLEET and g.service in joining)}
+        held = (name for name in self.services if name in disturbed)
+        gaps.update(HoldGap(name, "while the network changes", "the hold begins later") for name in held)
+        return HoldOutlook(self.services, sorted(gaps))
 
 
 def _find_objection(placement: Placement, name: str) -> str:
