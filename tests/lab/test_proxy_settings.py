@@ -24,12 +24,13 @@ if [ "$1" = nginx ] && [ -f /template ]; then sed "s/@WORD@/$WORD/" /template > 
 exec "$@"
 """
 """Like the entry point of nginx's own image, it renders templates only for nginx itself."""
+APACHE_MODULES = ("mpm_prefork", "authz_core", "proxy", "proxy_http")
 PROXIES = DebianImage(
     "proxies:1",
     ("nginx", "haproxy", "caddy", "apache2-bin"),
     (
         *("usr/sbin/nginx", "usr/sbin/haproxy", "usr/bin/caddy", "usr/sbin/apache2"),
-        "usr/lib/apache2/modules/mod_mpm_prefork.so",
+        *(f"usr/lib/apache2/modules/mod_{name}.so" for name in APACHE_MODULES),
     ),
     folders={"var/lib/nginx": 0o755, "var/log/nginx": 0o755, "etc/nginx": 0o755},
     scripts={"usr/bin/render": RENDER},

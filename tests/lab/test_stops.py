@@ -15,6 +15,8 @@ from tests.lab.projects import Project, create_project_bed
 from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.swarms import LAN, create_swarm_bed
 from tests.lab.test_patching import maintain_host
+from tests.lab.test_proxy_settings import APACHE_MODULES
+from tests.lab.test_proxy_settings import PROXIES as PROXY_IMAGE
 from tests.lab.test_take_over import COMPOSE, NGINX, ONLY_ON_SERVER, Visitor, write_on_host
 
 pytestmark = pytest.mark.lab
@@ -64,6 +66,28 @@ listen shop
 PROXIES = {"nginx.conf": NGINX, "haproxy.cfg": HAPROXY}
 EDITED_PROXIES = {name: f"{text}# edited\n" for name, text in PROXIES.items()}
 TAKE_EDITS = [f"--replace-files={name}" for name in PROXIES]
+MORE_PROXIES = f"""\
+  apache:
+    image: "{PROXY_IMAGE.name}"
+    command: apache2 -DFOREGROUND -d /tmp -f /apache.conf
+    environment: {{EDITION: 1}}
+    volumes: ["./apache.conf:/apache.conf:ro"]
+    ports: ["8082:80"]
+    depends_on: [app]
+  masterless:
+    <<: *service
+    command: haproxy -db -f /haproxy.cfg
+    environment: {{EDITION: 1}}
+    volumes: ["./haproxy.cfg:/haproxy.cfg:ro"]
+    ports: ["8083:80"]
+    depends_on: [app]
+  worker:
+"""
+"""Without -W, HAProxy has no master that could reload it."""
+APACHE = "".join(f"LoadModule {m}_module /usr/lib/apache2/modules/mod_{m}.so\n" for m in APACHE_MODULES) + (
+    "ServerName shop\nUser nobody\nGroup nogroup\nPidFile /tmp/pid\nErrorLog /tmp/log\nListen 80\n"
+    "ProxyPass / http://app:8000/\n"
+)
 
 
 def watch_stops(shop):
@@ -128,7 +152,11 @@ def open_shop(folder, compose):
         variety.name_by_address(bed)
         STOCK.load(bed.hosts[0])
         shop = Project(bed, "shop")
-        files = {"app.py": POOLING, "compose.yaml": compose.replace("  app:\n", BALANCER)}
+        files = {
+            "app.py": POOLING,
+            "compose.yaml": compose.replace("  app:\n", BALANCER),
+            "apache.conf": APACHE,
+        }
         shop.write(files := files | PROXIES | ONLY_ON_SERVER | write_image(1))
         shop.on(1, "mkdir -p /opt/shop/app")
         write_on_host(bed, "/opt/shop", files)
@@ -145,6 +173,10 @@ def release_with_edited_proxies(shop, visitor, *options):
     assert list_stops() in (["app", "balancer", *db, "proxy", "worker"] for db in ([], ["db"]))
     assert "stop twice" not in done.out
     assert "reload shop-" in done.out
+    said = " ".join(done.out.split())
+    assert "callers wait for balancer, proxy," in said
+    assert "to balancer, proxy while the network changes" in said
+    assert "of proxy for" in said.partition("held the callers")[2]
     assert shop.on(1, "curl -fsm 10 127.0.0.1:8081") == "0 production 2"
     shop.fab("rollback", "--yes").ok()
     visitor.await_order("1")
@@ -161,17 +193,25 @@ def test_take_over_with_edited_proxies_stops_each_once(backend, tmp_path):
 
 @pytest.mark.timeout(1200)
 def test_reloaded_proxies_serve_on_when_the_take_over_fails_before_their_turn(tmp_path):
-    with open_shop(tmp_path, BUILT) as shop:
+    compose = BUILT.replace("  worker:\n", MORE_PROXIES)
+    with open_shop(tmp_path, compose) as shop:
+        PROXY_IMAGE.load(shop.bed.hosts[0])
         shop.on(1, "cd /opt/shop; docker compose up -d")
         (visitor := Visitor(shop)).await_order("1")
+        # Each of Apache's workers remembers the address from its first call.
+        call_all = "for port in 8081 8082 8083; do curl -fsSm 10 127.0.0.1:$port/[1-10] || exit; done"
+        assert shop.on(1, call_all) == "0 production 1" * 30
         crashing = {name: f"{text}ENTRYPOINT false\n" for name, text in write_image(2).items()}
-        shop.write(crashing | EDITED_PROXIES)
+        edited = compose.replace("  app:\n", BALANCER).replace("EDITION: 1", "EDITION: 2")
+        shop.write(crashing | EDITED_PROXIES | {"compose.yaml": edited})
         list_stops = watch_stops(shop)
         failed = shop.up(*TAKE_EDITS, seconds=900)
         print(failed.out, failed.err, f"the visitor's longest gap: {visitor.await_order('1'):.1f} s")
         assert "shop is back at release" in failed.said, failed
-        assert {"proxy", "balancer"}.isdisjoint(list_stops())
-        assert shop.on(1, "curl -fsm 10 127.0.0.1:8081") == "0 production 1"
+        assert "shop-masterless-1 restarts, because it does not reload" in failed.err
+        assert [name for name in list_stops() if name not in ("app", "db", "worker")] == ["masterless"]
+        assert shop.on(1, call_all) == "0 production 1" * 30
+        assert "Graceful restart requested" in shop.on(1, "docker exec shop-apache-1 cat /tmp/log")
 
 
 @pytest.mark.timeout(1200)
