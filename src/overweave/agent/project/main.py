@@ -88,7 +88,7 @@ from overweave.agent.project.readiness.watching import watch_services
 from overweave.agent.project.releases.kept_files import inspect_releases, receive_snapshot
 from overweave.agent.project.releases.retention import read_history, update_history
 from overweave.agent.project.releases.snapshots import read_snapshot, save_snapshot, send_saved_files
-from overweave.agent.project.services.control import start_containers
+from overweave.agent.project.services.control import await_containers, start_containers
 from overweave.agent.project.services.hooks import read_stop_hooks
 from overweave.agent.project.services.replacement import settle_updates
 from overweave.agent.project.services.requests import (
@@ -177,6 +177,7 @@ WAITING: tuple[Any, ...] = (
     *COMPARING,
     stop_services,
     start_containers,
+    await_containers,
     remove_services,
     remove_rescue,
 )

@@ -7,7 +7,7 @@ from dataclasses import replace
 from shlex import quote
 
 from overweave.agent.model.members import find_set
-from overweave.agent.project.services.control import start_containers
+from overweave.agent.project.services.control import await_containers, start_containers
 from overweave.core.command import change, query_file
 from overweave.core.errors import CommandFailed, Refused, raise_refusals
 from overweave.core.frozen import frozen
@@ -21,6 +21,7 @@ from overweave.projects.planning.intent import DRAIN_SECONDS
 from overweave.projects.releases.history import find_history
 from overweave.projects.releases.moves import list_present_hosts
 from overweave.projects.releases.running import describe_mismatch, is_job
+from overweave.projects.steps.base import ProjectStep
 from overweave.projects.steps.members import AwaitMembers, Member
 from overweave.projects.steps.services import ServiceStep, StopServices, choose_wait
 from overweave.projects.survey.facts import HostState, States, find_placement
@@ -39,10 +40,12 @@ WHY = "you have said so"
 
 @frozen
 class StartContainers(ServiceStep):
-    """Start or restart services. Without ``seconds``, a later step waits for them."""
+    """Start or restart services. Without ``seconds``, a later step waits for them. One that
+    ``is_awaited_later`` ends as soon as others can use them."""
 
     is_restart: bool
     seconds: float | None
+    is_awaited_later: bool = False
     starts_containers = True
 
     def __str__(self) -> str:
@@ -54,13 +57,32 @@ class StartContainers(ServiceStep):
         with self._hold_callers(context) as begin_holds:
             begin_holds(self.services)
             self._call(
-                context, start_containers, [*self.services], restarts=self.is_restart, seconds=self.seconds
+                context,
+                start_containers,
+                [*self.services],
+                self.is_restart,
+                self.seconds,
+                self.is_awaited_later,
             )
         if self.holds.services:
             holding = Holding(context, self.project)
             holding.await_holds(COMING, choose_wait(self.seconds))
             holding.end_all()
         publish_addresses(context, self.project, AddressScope())
+
+
+@frozen
+class AwaitContainers(ProjectStep):
+    """Wait until the containers that an earlier stage has started have run long enough to count."""
+
+    services: Sequence[str]
+    seconds: float
+
+    def __str__(self) -> str:
+        return f"wait for {', '.join(self.services)}"
+
+    def run(self, context: StepContext) -> None:
+        self._call(context, await_containers, [*self.services], self.seconds)
 
 
 @frozen
@@ -153,7 +175,23 @@ def plan_start(
                 session.progress(host, f"warning: {name} is not started: its container {mismatch}")
     raise_refusals(refusals)
     require_valid_data(session, project, states, starts)
-    return list(_plan_stages(session, project, states, starts, seconds, restarts=restarts))
+    stages = list(_plan_stages(session, project, states, starts, seconds, restarts=restarts))
+    takes_turns = restarts or find_placement(states)["members"]
+    return stages if takes_turns or not stages else _defer_waits(stages, RemoteProject(project), seconds)
+
+
+def _defer_waits(stages: Sequence[Stage], project: RemoteProject, seconds: float) -> list[Stage]:
+    """Return stages of starts in which the containers of all settle during the last."""
+    *earlier, last = stages
+    starts = [[step for step in stage.steps if isinstance(step, StartContainers)] for stage in earlier]
+    by_host = group_by_key((step.host, name) for steps in starts for step in steps for name in step.services)
+    waits = (
+        AwaitContainers(host, "a crash must show", project, own, seconds) for host, own in by_host.items()
+    )
+    return [
+        *(_make_stage([replace(step, is_awaited_later=True) for step in steps]) for steps in starts),
+        replace(last, steps=(*last.steps, *waits)),
+    ]
 
 
 def _choose_hosts(

@@ -117,10 +117,12 @@ def await_container(
     seconds: float,
     must_listen: bool = False,
     ports: Collection[int] = (),
+    is_awaited_later: bool = False,
 ) -> Sighting:
     """Wait until a container is healthy, or has ended well. Raises `Failure` with its log.
 
     With ``ports``, it does not wait for Docker's check, provided that the container listens at all of them.
+    One without a check that ``is_awaited_later`` need not settle now, once it listens.
     """
     started = shown = time.monotonic()
     first_seen: dict[str, float] = {}
@@ -133,6 +135,8 @@ def await_container(
             problem = Problem(problem.text if problem and problem.text != STARTING else "keeps crashing")
         if problem and problem.text == STARTING and early.is_wanted:
             problem = early.revise_problem(container, problem)
+        if problem and problem.text == STARTING and is_awaited_later and not read_health(container):
+            problem = None if is_listening(project, container_id) else problem
         now = time.monotonic()
         if not problem and must_listen and _is_silent(project, container):
             problem = Problem("listens on no port", FOREVER)

@@ -19,21 +19,33 @@ TIES = ("depends_on", "links", "volumes_from", "network_mode", "pid", "ipc")
 
 
 def start_containers(
-    project: HostProject, services: list[str], restarts: bool, seconds: float | None
+    project: HostProject, services: list[str], restarts: bool, seconds: float | None, is_awaited_later: bool
 ) -> None:
     """Start or restart these services' containers and no others. Wait for them, unless ``seconds`` is
     None."""
     clear_leftovers(project, services)
-    owners = {entry["Id"]: get_label(entry, "service") for entry in project.list_entries(services)}
+    ids = [entry["Id"] for entry in project.list_entries(services)]
     try:
         _run_verb_unpinning(project, services, restarts=restarts)
     except Failure as e:
-        raise _hide_secrets_of(project, [*owners], e) from None
-    if seconds is None:
-        return
-    for container_id, service in owners.items():
-        role = JOB if service in project.record["placement"]["jobs"] else ""
-        await_container(project, container_id, service, Expectation(role), seconds)
+        raise _hide_secrets_of(project, ids, e) from None
+    if seconds is not None:
+        await_containers(project, services, seconds, is_awaited_later)
+
+
+def await_containers(
+    project: HostProject, services: list[str], seconds: float, is_awaited_later: bool = False
+) -> None:
+    """Wait for each container of these services, as `await_container` does."""
+    entries = project.list_entries(services)
+    if removed := {*services}.difference(get_label(entry, "service") for entry in entries):
+        raise Failure(f"service {min(removed)} was removed")
+    for entry in entries:
+        service = get_label(entry, "service")
+        expectation = Expectation(JOB if service in project.record["placement"]["jobs"] else "")
+        await_container(
+            project, entry["Id"], service, expectation, seconds, is_awaited_later=is_awaited_later
+        )
 
 
 def _hide_secrets_of(project: HostProject, ids: list[str], failure: Failure) -> Failure:
