@@ -179,7 +179,7 @@ def data(
     selection = Selection(compose, project, env_file)
     # Only a removal takes the lock, so that the list also works during a move.
     options = options if prune else replace(options, names=READING.names)
-    with start_project_run(c, options, "overweave.cli.execution.project_data") as run:
+    with start_project_run(c, options) as run:
         from overweave.cli.execution import project_data
 
         if prune:
@@ -221,7 +221,7 @@ def down(
     """
     removal = Removal(volumes, networks, files, data_to)
     removal.validate()
-    with start_project_run(c, options, "overweave.cli.execution.taking_down") as run:
+    with start_project_run(c, options) as run:
         from overweave.cli.execution.taking_down import take_down
 
         take_down(run, Selection(compose, project, env_file), removal)

@@ -20,8 +20,6 @@ STOP_HELP = HELP | {
     "out until `add-host` (swarm or routed)"
 }
 WAITING_HELP = HELP | {"timeout": UPDATE_HELP["timeout"]}
-CONTROLLING = "overweave.cli.execution.controlling"
-"""It loads while the hosts connect."""
 
 
 @cluster_task(section=Section.PROJECTS, iterable=LISTS, help=STOP_HELP)
@@ -48,7 +46,7 @@ def stop(
         raise UsageError(
             "--skip-unreachable needs the services that must stay down", hint=f"as in `{HOLD_EXAMPLE}`"
         )
-    with start_project_run(c, options, CONTROLLING) as run:
+    with start_project_run(c, options) as run:
         from overweave.cli.execution.controlling import hold_services, stop_services
 
         (hold_services if options.skip_unreachable else stop_services)(run, selection, named)
@@ -71,7 +69,7 @@ def start(
 
     Example: overweave start worker
     """
-    with start_project_run(c, options, CONTROLLING) as run:
+    with start_project_run(c, options) as run:
         from overweave.cli.execution.controlling import start_services
 
         start_services(run, Selection(compose, project, env_file), tuple(service or ()), timeout)
@@ -95,7 +93,7 @@ def restart(
 
     Example: overweave restart web
     """
-    with start_project_run(c, options, CONTROLLING) as run:
+    with start_project_run(c, options) as run:
         from overweave.cli.execution.controlling import start_services
 
         start_services(

@@ -1,5 +1,5 @@
-"""Starts the runs of the tasks for running projects. Most of their code loads while the hosts connect, so
-this module imports little."""
+"""Starts the runs of the tasks for running projects. Most of their code loads while the hosts get ready,
+so this module imports little."""
 
 from __future__ import annotations
 
@@ -12,13 +12,14 @@ from .executor import FleetContext
 from .options import Options
 from .runner import TaskRun, start_run
 
+REQUEST_MODULE = "overweave.projects.survey.remote"
 VIEW_MODULE = "overweave.cli.execution.views"
 
 
-def start_project_run(c: FleetContext, options: Options, module: str) -> AbstractContextManager[TaskRun]:
-    """Do what `start_run` does, without the hosts that don't answer. The ``module`` loads while the hosts
-    connect, and their programs start while they are locked."""
-    return start_run(c, options, skip_unreachable=True, imports=[module], begin=_start_programs)
+def start_project_run(c: FleetContext, options: Options) -> AbstractContextManager[TaskRun]:
+    """Do what `start_run` does, without the hosts that don't answer. Their programs start as soon as they are
+    connected, so the task should import its code only inside the run."""
+    return start_run(c, options, skip_unreachable=True, imports=[REQUEST_MODULE], begin=_start_programs)
 
 
 def start_view(
