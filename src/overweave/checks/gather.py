@@ -23,6 +23,8 @@ from overweave.remote.facts.host import HostFacts, gather_host, select_unaffecte
 from overweave.remote.facts.swarm.nodes import ERROR
 from overweave.remote.steps.election import ELECTION_MESSAGE, ELECTION_SECONDS
 
+FACT_MODULES = ("overweave.remote.clients.engine_sdk",)
+"""What gathering imports late. A task that begins with it loads them while the hosts connect."""
 MAX_HANGING_ENGINE_TRIES = 4
 """How often a run that needs all hosts asks an engine that hangs. Each time takes half a minute."""
 SETTLING_SECONDS = 6.0

@@ -66,14 +66,16 @@ PROOF_CHOICE = Choice(names=(*OVERLAY_ONLY.names, ISOLATION))
 MAX_EXPLAINED_FAILURES = 6
 
 
-def run_check(session: Session, known: Sequence[Finding] = ()) -> CheckVerdict:
+def run_check(session: Session, find_more: Callable[[], Sequence[Finding]]) -> CheckVerdict:
     """Run `overweave check`: combine the container probes, doctor's diagnosis and the host-to-host
-    connectivity test into one verdict, together with the findings that are already ``known``."""
+    connectivity test into one verdict, together with the findings of ``find_more``."""
     started = session.clock.monotonic()
     facts = gather_facts(session)
     # The proof comes last: it opens ports in the anchors, and may start containers.
     measuring = start_in_background(partial(probe_and_explain, session, facts))
     checkup, live = examine(session, facts)
+    # Meanwhile, the probes that must not arrive wait for their timeout.
+    known = find_more()
     probed, failed, notes = measuring()
     missing = session.not_asked or UnreachableHosts(session.fleet.names)
     found = downgrade_drained_findings(

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from invoke.exceptions import Exit
@@ -14,6 +15,7 @@ from rich.console import Group
 
 from overweave.checks.check.run import run_check
 from overweave.checks.check.verdict import CheckVerdict
+from overweave.checks.gather import FACT_MODULES
 from overweave.checks.proof.matrix import Matrix
 from overweave.cli.execution import messages, output_files
 from overweave.cli.execution.executor import FleetContext, cluster_task
@@ -27,10 +29,12 @@ from overweave.cli.report.survival import render_survivals, survivals_to_json
 from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Finding, warning
 from overweave.core.not_asked import UnreachableHosts
+from overweave.fleet.session import Session
 from overweave.projects.check.placements import add_cut_off_losses, check_with_visits, list_survivals
 
 if TYPE_CHECKING:
     from overweave.projects.check.survival import Survival
+    from overweave.projects.survey.facts import States
 
 CHECK_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
 
@@ -60,16 +64,16 @@ def check(c: FleetContext, options: Options = CHECK_OPTIONS, compose: list[str] 
     with (
         contextlib.ExitStack() as last,
         _print_log_path_early(),
-        start_run(c, options, skip_unreachable=True) as run,
+        start_run(c, options, skip_unreachable=True, imports=FACT_MODULES) as run,
     ):
         differences = _compare_compose_files(run, compose)
-        findings, visits, projects = run.gather(check_with_visits)
-        verdict = replace(run.gather(run_check, [*differences, *findings]), visits=visits)
+        verdict, projects = run.gather(_check_fleet, differences)
         verdict = run.gather(add_cut_off_losses, verdict)
         survivals = list_survivals(run.session, projects, verdict)
         if run.files.on_stdout:
             last.callback(run.progress, "", verdict.summary)
         else:
+            visits = verdict.visits
             addresses = render_addresses(sorted({v.project for own in visits.values() for v in own}), visits)
             last.callback(
                 run.print, Group(*addresses, *render_survivals(survivals), check_text.render_verdict(verdict))
@@ -77,6 +81,14 @@ def check(c: FleetContext, options: Options = CHECK_OPTIONS, compose: list[str] 
         if run.files.files:
             _write_reports(run, verdict, survivals)
         exit_unless(verdict.healthy)
+
+
+def _check_fleet(session: Session, known: Sequence[Finding]) -> tuple[CheckVerdict, Mapping[str, States]]:
+    """Return the verdict, and the projects. These are judged while the probes are under way."""
+    judge_projects = cache(partial(check_with_visits, session))
+    verdict = run_check(session, lambda: [*known, *judge_projects()[0]])
+    _, visits, projects = judge_projects()
+    return replace(verdict, visits=visits), projects
 
 
 def _compare_compose_files(run: TaskRun, files: list[str] | None) -> list[Finding]:

@@ -107,7 +107,7 @@ def await_health(c: FleetContext, inventory: str | None = None, recovery: Recove
             _ignore_failure(),
             start_run(c, replace(CHECKING_NETWORK, task=c.task_name, inventory=inventory)) as run,
         ):
-            verdict = run.gather(run_check, run.gather(check_placements))
+            verdict = run.gather(run_check, partial(check_placements, run.session))
             if verdict.healthy:
                 return
             run.progress("", Activity(f"waiting until the fleet is healthy: {verdict.summary}"))
