@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -19,14 +18,13 @@ from overweave.cli.execution.session import open_session, show_report
 from overweave.cli.report import data, findings_text, not_asked, status_verdict, terminal, text
 from overweave.cli.report.placements import projects_to_json, render_projects
 from overweave.core.errors import Refused
-from overweave.core.findings import Finding, Severity
+from overweave.core.findings import Severity
 from overweave.core.not_asked import UnreachableHosts
-from overweave.core.parallel import run_parallel, start_in_background
+from overweave.core.parallel import run_parallel
 from overweave.core.wording import format_count
 from overweave.fleet.network_gaps import describe_network_outages
 from overweave.fleet.session import Session
 from overweave.projects.check.placements import check_placements, drop_accepted
-from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.system import audit_log
 
 
@@ -54,10 +52,13 @@ def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
         state = replace(
             state, down=state.down + describe_network_outages(facts) + state.monitors_down + full_pools
         )
-        findings, stops = run.gather(_find_faults, facts, is_deployed=state.deployed)
+        has_projects = any(host.projects.records or host.projects.unreadable for host in facts.hosts.values())
+        findings = drop_accepted(run.session, run.gather(check_placements)) if has_projects else ()
         if errors := sum(finding.severity is Severity.ERROR for finding in findings):
             state = replace(state, down=(*state.down, f"the projects have {format_count(errors, 'error')}"))
-        state, findings = replace(state, down=state.down + describe_stops(stops)), (*stops, *findings)
+        if state.deployed:
+            stops = drop_accepted(run.session, run.gather(find_traffic_stops, facts))
+            state, findings = replace(state, down=state.down + describe_stops(stops)), (*stops, *findings)
         verdict_keys = {
             "findings": [*map(data.finding_to_json, findings)],
             "healthy": state.healthy and not missing,
@@ -78,16 +79,6 @@ def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
             options.json,
         )
         exit_unless(not state.down)
-
-
-def _find_faults(
-    session: Session, facts: FleetFacts, *, is_deployed: bool
-) -> tuple[Sequence[Finding], Sequence[Finding]]:
-    """Return the findings of the projects, and what stops traffic. The hosts work on both at once."""
-    await_stops = start_in_background(lambda: find_traffic_stops(session, facts) if is_deployed else [])
-    has_projects = any(host.projects.records or host.projects.unreadable for host in facts.hosts.values())
-    findings = check_placements(session) if has_projects else []
-    return drop_accepted(session, findings), drop_accepted(session, await_stops())
 
 
 def wait_for_engines(c: FleetContext, inventory: str | None = None, seconds: float = 120.0) -> bool:
