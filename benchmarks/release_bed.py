@@ -40,7 +40,8 @@ class Bed:
             if (PROJECTS / name).exists():
                 shutil.copytree(PROJECTS / name, project.folder, dirs_exist_ok=True)
             yield project
-            project.run("down", "--volumes")
+            # Plain Compose would reuse the overlay, where each new container gets another address.
+            project.run("down", "--volumes", "--networks")
 
 
 @dataclass(frozen=True)
