@@ -89,7 +89,7 @@ TASKS = (
 @pytest.mark.parametrize("program", ["fab", "overweave"])
 def test_task_list_is_complete_and_starts_with_main_tasks(bed, tmp_path, program):
     elsewhere = {"program": bed.overweave, "cwd": tmp_path} if program == "overweave" else {}
-    ran = bed.run("--list", **elsewhere)
+    ran = bed.run("--list", "all", **elsewhere)
     assert ran.status == 0
     names = re.findall(r"^  ([a-z][a-z.-]+)  ", ran.out, re.MULTILINE)
     labs = ["lab.box", "lab.down", "lab.fault", "lab.list", "lab.run", "lab.up"]

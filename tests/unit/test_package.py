@@ -95,7 +95,7 @@ def install(tmp_path):
 @pytest.fixture(scope="module")
 def tasks():
     """The task list that the checkout prints."""
-    command = (str(Path(sys.executable).with_name("overweave")), "--list")
+    command = (str(Path(sys.executable).with_name("overweave")), "--list", "all")
     listed = subprocess.run(command, cwd="/", capture_output=True, text=True, check=True).stdout
     assert "  deploy-overlay  " in listed
     assert "  runbook.add-host  " in listed
@@ -122,7 +122,7 @@ def test_installed_wheel_runs_without_checkout(dist, install, tasks):
     (wheel,) = dist.glob("*.whl")
     run = install(str(wheel))
     assert run("overweave", "--version") == f"overweave {__version__}\n"
-    assert run("overweave", "--list") == tasks
+    assert run("overweave", "--list", "all") == tasks
     assert "\nhosts:" in run("overweave", "inventory-example")
     assert "Example: overweave status -H" in run("overweave", "help", "status")
     assert "Usage: python -m overweave [--core-opts] status" in run(
@@ -134,12 +134,12 @@ def test_fabfile_with_installed_wheel_lists_all_tasks(dist, install, tasks, tmp_
     run = install(str(*dist.glob("*.whl")))
     shutil.copy(ROOT / "fabfile.py", tmp_path)
     fab = ("python", str(Path(sys.executable).with_name("fab")))
-    assert run(*fab, "--list") + FABFILE_HINT + "\n" == tasks
+    assert run(*fab, "--list", "all") + FABFILE_HINT + "\n" == tasks
     assert "web2" in run(*fab, "show-inventory", "-H", "web1,web2")
 
 
 def test_install_from_git_url_lists_all_tasks(source, install, tasks):
-    assert install(f"git+{source.as_uri()}")("overweave", "--list") == tasks
+    assert install(f"git+{source.as_uri()}")("overweave", "--list", "all") == tasks
 
 
 @pytest.mark.long
@@ -156,6 +156,6 @@ def test_wheel_lists_all_tasks_on_newer_python_versions(version, dist, tasks, tm
         ("pip", "install", *dist.glob("*.whl")),
     ):
         subprocess.run((uv, "--quiet", *words), env=environment, check=True)
-    command = (tmp_path / "bin/python", "-W", "error", "-m", "overweave", "--list")
+    command = (tmp_path / "bin/python", "-W", "error", "-m", "overweave", "--list", "all")
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
     assert (done.returncode, done.stdout, done.stderr) == (0, tasks, "")

@@ -71,13 +71,13 @@ def test_documented_fabfile_lists_builtin_tasks_user_tasks_and_runbooks(fab, tmp
     (tmp_path / "playbooks").mkdir()
     runbook = (ROOT / "playbooks/add_host.py").read_text().replace('name="add-host"', 'name="mine"')
     (tmp_path / "playbooks/mine.py").write_text(runbook)
-    assert parse_task_names(fab(DOCUMENTED_FABFILE, "--list")) == {
+    assert parse_task_names(fab(DOCUMENTED_FABFILE, "--list all")) == {
         *collect(ROOT).task_names,
         "uptime",
         "release",
         "runbook.mine",
     }
-    assert {"deploy", "uptime"} <= parse_task_names(fab(DOCUMENTED_FABFILE, ""))
+    assert {"deploy-overlay", "uptime"} <= parse_task_names(fab(DOCUMENTED_FABFILE, ""))
     assert "Example: overweave deploy-overlay -H" in fab(DOCUMENTED_FABFILE, "help deploy-overlay")
     assert "step 1 of" in fab(DOCUMENTED_FABFILE, "runbook.mine web3 --dry-run")
 
@@ -96,7 +96,8 @@ def test_plain_fabric_task_keeps_own_flags(fab):
 
 def test_user_tasks_override_builtin_tasks_and_help_does_not_run_default_task(fab):
     assert fab(USER_FABFILE, "status lab.mine") == "my status\n" * 2
-    assert {"lab.mine", "lab.up"} <= parse_task_names(fab(USER_FABFILE, "--list"))
+    assert {"lab.mine", "lab.up"} <= parse_task_names(fab(USER_FABFILE, "--list all"))
+    assert {"lab.mine", "lab.up"} & parse_task_names(fab(USER_FABFILE, "--list")) == {"lab.mine"}
     assert fab(USER_FABFILE, "help").startswith("Overweave: ")
 
 
@@ -149,5 +150,5 @@ def test_every_module_imports_without_linux_only_apis():
 def test_fabfiles_own_deploy_task_keeps_its_name(fab):
     fabfile = "import fabric, overweave.cli.fabfile\n@fabric.task\ndef deploy(c): print('mine')\n"
     assert fab(fabfile, "deploy") == "mine\n"
-    assert {"deploy", "deploy-overlay", "destroy"} <= parse_task_names(fab(fabfile, ""))
+    assert {"deploy", "deploy-overlay", "destroy-overlay"} <= parse_task_names(fab(fabfile, ""))
     assert "neither a number" in fab(fabfile, "plan --batch none", status=2)

@@ -146,6 +146,7 @@ class CommandLine(Screens, ConfigurationReader):
         pipe."""
         if self.args.complete.value:
             self.complete_hosts()
+        self.note_list_of_all()
         try:
             try:
                 with self._explain_parse_errors():

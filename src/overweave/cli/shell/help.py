@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from invoke.collection import Collection
 from invoke.parser.argument import Argument
@@ -30,6 +30,17 @@ OPTION_GROUPS = {
     "Questions and output": "dry-run yes json junit prometheus html timeline quiet verbose no-color",
 }
 """The headings in a long list of options. A task's other options come first."""
+RARE_SECTIONS = (Section.SWARM, Section.STORE, Section.LAB)
+RARE_TASKS = (
+    *("plan-overlay", "inventory-example", "inventory-schema", "alert-rules"),
+    # Each wraps one task in checks.
+    *("runbook.add-host", "runbook.replace-dead-host", "runbook.deploy-and-verify"),
+    *("runbook.back-up-store", "runbook.restore-store", "runbook.upgrade-store"),
+    *("runbook.take-everything-away", "runbook.leave-cluster-store"),
+)
+"""Only ``--list all`` shows these, and our tasks in those sections."""
+RARE_OPTIONS = {"run": OPTION_GROUPS["The network"].split(), "runbook.fail-over": ["skip-unreachable"]}
+"""A task's help leaves these out, and --vagrant. The reference and completion have them."""
 Rows = list[tuple[str, str]]
 
 
@@ -45,12 +56,24 @@ def group_tasks_by_section(
     listed = {name: tasks[name.split()[0]] for name in names}
     rank = {name: getattr(task, "featured", 0) for name, task in listed.items()}
     for name in sorted(rank, key=lambda name: (not rank[name], rank[name], name)):
-        section = SECTION_BY_PREFIX.get(name.partition(".")[0]) or getattr(
-            listed[name], "section", Section.OTHERS
-        )
+        section = _find_section(name, getattr(listed[name], "section", Section.OTHERS))
         if rank[name] or list_all or section is Section.OTHERS:
             by_section[section].append(name)
     return {section: task_names for section, task_names in by_section.items() if task_names}
+
+
+def list_common_tasks(tasks: Collection, names: Iterable[str]) -> list[str]:
+    """Return the names that a plain ``--list`` shows."""
+    sections = {name: getattr(tasks[name.split()[0]], "section", None) for name in names}
+    return [
+        name
+        for name, own in sections.items()
+        if not own or (name not in RARE_TASKS and _find_section(name, own) not in RARE_SECTIONS)
+    ]
+
+
+def _find_section(name: str, own: Section) -> Section:
+    return SECTION_BY_PREFIX.get(name.partition(".")[0], own)
 
 
 def list_usage_words(task: ParserContext) -> tuple[str, ...]:
@@ -63,10 +86,11 @@ def list_argument_rows(task: ParserContext) -> Rows:
     return [(arg.names[0].upper(), arg.help or "") for arg in task.positional_args]
 
 
-def group_option_rows(task: ParserContext) -> dict[str, Rows]:
-    """Return (usage, help text) for each option of a task, under headings. A short list has only one, and is
-    sorted by name."""
-    rows = {arg.names[0]: _format_option_row(arg) for arg in task.args.values() if not arg.positional}
+def group_option_rows(task: ParserContext, omitted: Container[str] = ()) -> dict[str, Rows]:
+    """Return (usage, help text) for each option of a task but the ``omitted``, under headings. A short list
+    has only one, and is sorted by name."""
+    options = (arg for arg in task.args.values() if not arg.positional and arg.names[0] not in omitted)
+    rows = {arg.names[0]: _format_option_row(arg) for arg in options}
     groups = {
         title: [rows.pop(name) for name in names.split() if name in rows]
         for title, names in (OPTION_GROUPS if len(rows) > MAX_UNGROUPED_OPTIONS else {}).items()

@@ -20,14 +20,15 @@ from .collection import list_plain_tasks, list_task_words
 from .configuration import SUDO_PROMPT_OPTION
 
 TAGLINE = "Overweave: Compose projects and one tested network across plain Docker hosts."
+ALL = "all"
 FABFILE_HINT = """\
 To have these tasks in Fabric's `fab`, too, run this in the folder of your work:
-
   echo 'import overweave.cli.fabfile' >> fabfile.py"""
 CORE_HELP = {
     "config": "A configuration of Fabric. After -f, a Compose file also works, as in Compose.",
     "pty": "Use a pty for shell commands. With a name, -p chooses the project, as in Compose; "
     "--env-file and --profile may also stand before the task.",
+    "list": f"List the common tasks, those of a namespace, or `{ALL}`.",
     "dry": "Change nothing: tasks of the fleet show plans, others echo commands.",
     SUDO_PROMPT_OPTION: "Ask once for the password of sudo on the hosts. Without a terminal, "
     "set FABRIC_SUDO_PASSWORD.",
@@ -38,6 +39,14 @@ LOGIN_OPTION_PREFIXES = ("-H", "-i", "-S", "-t", "--prompt-for-")
 
 class Screens(Program):
     """Replaces Invoke's help and lists by Overweave's, and completes host names."""
+
+    lists_all = False
+
+    def note_list_of_all(self) -> None:
+        """Take the word of ``--list all``, in which Invoke would see a namespace."""
+        if self.args.list.value in (ALL, f"--{ALL}") and ALL not in self.collection.collections:
+            self.lists_all = True
+            self.args.list.set_value(True, cast=False)
 
     def core_args(self) -> list[Argument]:
         """Return Fabric's global options, with some help texts replaced by Overweave's."""
@@ -59,17 +68,12 @@ class Screens(Program):
 
         print(f"{TAGLINE}\nUsage: {self.binary} TASK [-H HOST1,HOST2] [--options]\n")
         summaries = dict(self._make_pairs(self.collection))
-        short = {
-            task: name
-            for name, task in habits.SHORT_NAMES.items()
-            if name not in list_task_words(self.collection)
-        }
         for title, names in help.group_tasks_by_section(self.collection, summaries, list_all=False).items():
             print(f"{title}:")
             for name in names:
-                print(f"  {short.get(name, name):10}  {summaries[name] or ''}".rstrip())
+                print(f"  {name:{max(map(len, names))}}  {summaries[name] or ''}".rstrip())
         print(f"\nExample: {self.binary} up -H 10.0.0.11,10.0.0.12 --place db=10.0.0.12")
-        print(f"`{self.binary} --list` shows all tasks, and `{self.binary} help TASK` explains one.")
+        print(f"`{self.binary} --list` shows more tasks, and `{self.binary} help TASK` explains one.")
         print(f"`{self.binary} help options` lists the global options, such as -i KEY.")
 
     def print_global_options(self) -> None:
@@ -82,19 +86,22 @@ class Screens(Program):
         ):
             print(f"{title}:\n")
             self.print_columns(its)
-        print(f"`{self.binary} --list` shows all tasks, `{self.binary} help TASK` explains one.")
+        print(f"`{self.binary} --list` shows the tasks, `{self.binary} help TASK` explains one.")
 
     def list_flat(self) -> None:
-        """Print all tasks under their section headings."""
+        """Print the common tasks, or all, under their section headings."""
         from . import help
 
         if self.list_root or self.list_depth:
             super().list_flat()
             return
         summaries = dict(self._make_pairs(self.scoped_collection))
-        for title, names in help.group_tasks_by_section(self.scoped_collection, summaries).items():
-            print(f"{title}:\n")
+        shown = summaries if self.lists_all else help.list_common_tasks(self.scoped_collection, summaries)
+        for title, names in help.group_tasks_by_section(self.scoped_collection, shown).items():
+            print(f"{title}:")
             self.print_columns([(name, summaries[name]) for name in names])
+        if not self.lists_all:
+            print(f"`{self.binary} --list {ALL}` adds rarer tasks, as for swarms, stores and labs.")
         if self.binary != "fab":
             print(FABFILE_HINT)
 
@@ -111,7 +118,9 @@ class Screens(Program):
         if needed := help.list_argument_rows(task):
             print("Arguments:")
             self.print_columns(needed)
-        for title, rows in help.group_option_rows(task).items():
+        for title, rows in help.group_option_rows(
+            task, ["vagrant", *help.RARE_OPTIONS.get(name, ())]
+        ).items():
             print(f"{title}:")
             self.print_columns(rows)
         print(f"`{self.binary} help options` lists the global options, such as -H HOSTS and -i KEY.")

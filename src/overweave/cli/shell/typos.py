@@ -42,7 +42,7 @@ def explain_parse_error(
         return UsageError(
             f"there is no task '{word}'",
             hint=pointers.COMMANDS.get(word)
-            or _format_did_you_mean(word, tasks, f"`{program} --list` shows all tasks"),
+            or _format_did_you_mean(word, tasks, f"`{program} --list all` shows all tasks"),
         )
     options = context.flag_names() if context is not None and task else program_options
     return UsageError(

@@ -109,7 +109,7 @@ def test_module_names_forbidden_by_lazy_import_tests_refer_to_real_modules():
     ("typed", "says", "needless"),
     [
         ("overweave --version", "overweave 0.", HEAVY_MODULES),
-        ("fab --list", "runbook.add-host", HEAVY_MODULES),
+        ("fab --list all", "runbook.add-host", HEAVY_MODULES),
         ("overweave deploy-overlay --help", "--replace-network", HEAVY_MODULES),
         ("fab --complete -- fab lab.up --", "--engine", HEAVY_MODULES),
         ("fab --complete -- fab --inventory inventory/example.yml -H", "web1", HEAVY_MODULES),

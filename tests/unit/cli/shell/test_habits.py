@@ -71,7 +71,7 @@ def test_first_screen_keeps_projects_networks_and_checks_apart():
     groups = re.findall(r"(?m)^(\S.*):\n((?:  .*\n)+)", out)
     assert {title: re.findall(r"(?m)^  (\S+)", rows) for title, rows in groups} == {
         Section.PROJECTS: ["up", "ps", "logs", "exec", "rollback", "down"],
-        Section.NETWORKS: ["deploy", "add-host", "destroy"],
+        Section.NETWORKS: ["deploy-overlay", "add-host", "destroy-overlay"],
         Section.CHECK: ["check", "status", "doctor", "repair"],
     }
 

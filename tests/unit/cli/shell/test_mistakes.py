@@ -59,7 +59,7 @@ def run_cli(*words, custom_program=None):
     return ended.value.code or 0, out.getvalue(), err.getvalue()
 
 
-LIST_HINT = "`overweave --list` shows all tasks"
+LIST_HINT = "`overweave --list all` shows all tasks"
 NETWORKS_HELP_HINT = "`overweave --help networks` shows all options"
 USAGE_HINT = "shows how it is called"
 
@@ -135,7 +135,7 @@ def test_unknown_task_run_through_fabric_cli_gets_usage_error_suggesting_fab_lis
         2,
         "",
         "overweave: there is no task 'deploy-over'\n"
-        "  -> did you mean deploy-overlay? `fab --list` shows all tasks\n",
+        "  -> did you mean deploy-overlay? `fab --list all` shows all tasks\n",
     )
 
 

@@ -66,20 +66,37 @@ def test_help_without_arguments_fits_one_screen_while_list_flag_shows_all_tasks(
     def names(text):
         return set(re.findall(r"^  ([a-z][a-z.-]+)  ", text, re.MULTILINE))
 
-    screen, full_list = shown(), shown("--list")
+    screen, full_list = shown(), shown("--list", "all")
     assert len(screen.splitlines()) < 24, "the prompt needs a line, too"
     assert max(map(len, (screen + full_list + shown("help", "options")).splitlines())) <= 80
-    assert {"up", "check", "deploy", "status", "repair", "add-host", "destroy"} <= names(screen)
+    assert {"up", "check", "deploy-overlay", "status", "repair", "add-host", "destroy-overlay"} <= names(
+        screen
+    )
     assert screen == shown("--help" if program == "overweave" else "help")
     assert not [name for name in names(screen) if "store" in name or "consul" in name]
-    assert f"`{program} --list` shows all tasks" in screen
+    assert f"`{program} --list` shows more tasks" in screen
     assert names(full_list) == set(collect(ROOT).task_names)
+    common = shown("--list")
+    assert len(common.splitlines()) <= 80
+    assert max(map(len, common.splitlines())) <= 80
+    assert names(screen) < names(common) < names(full_list) - {"lab.up", "store-backup", "migrate"}
+    assert {*help.RARE_TASKS} <= names(full_list) - names(common)
+    assert f"`{program} --list all` adds " in common
+
+
+@pytest.mark.parametrize(
+    ("task", "option"),
+    [("up", "--vagrant"), ("run", "--subnet"), ("runbook.fail-over", "--skip-unreachable")],
+)
+def test_help_leaves_out_rare_options_which_completion_knows(task, option):
+    assert f"  {option}" not in run_cli("help", task)[1]
+    assert option in run_cli("--complete", "--", "overweave", task, "--")[1].split()
 
 
 def test_general_help_starts_with_host_options_and_points_to_task_list():
     assert run_cli("help", "options")[1].partition("\n\n")[2].startswith("Hosts and logins:\n\n  -H STRING")
     assert run_cli("help", "options")[1].endswith(
-        "\n`overweave --list` shows all tasks, `overweave help TASK` explains one.\n"
+        "\n`overweave --list` shows the tasks, `overweave help TASK` explains one.\n"
     )
 
 
