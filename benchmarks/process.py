@@ -44,8 +44,9 @@ class Ended:
 
 
 def environment(more: Mapping[str, str]) -> dict[str, str]:
-    """This process's own as a user would have it, with more."""
-    return {k: v for k, v in os.environ.items() if k not in NOT_AS_USERS_HAVE_IT} | dict(more)
+    """This process's own as a user would have it, with more. Each step gets a line, for its time."""
+    usual = {k: v for k, v in os.environ.items() if k not in NOT_AS_USERS_HAVE_IT}
+    return usual | {"OVERWEAVE_PROGRESS": "steps"} | dict(more)
 
 
 def read_peak_megabytes(pid: int) -> float:

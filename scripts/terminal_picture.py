@@ -22,7 +22,6 @@ from rich.text import Text
 COLUMNS, ROWS = 100, 40
 HEAD, TAIL = 12, 26
 """Lines that are drawn of a long output, from its begin and its end; how many are left out is said."""
-ERASED = re.compile(r"^.*\r\x1b\[K", re.MULTILINE)
 FONTS = re.compile(r"@font-face \{.*?\}\s*", re.DOTALL)
 """They would be fetched from another site."""
 
@@ -51,6 +50,14 @@ def said(command: list[str]) -> str:
     return text
 
 
+def drop_erased(text: str) -> str:
+    """Return what stays on the screen: progress erases its line, and moves up to erase further ones."""
+    lines: list[str] = []
+    for line in text.replace("\r\n", "\n").split("\n"):
+        lines[len(lines) - line.count("\x1b[A") :] = [line.rpartition("\r\x1b[K")[2]]
+    return "\n".join(lines)
+
+
 def shortened(text: Text) -> Text:
     lines = text.split("\n")
     left_out = len(lines) - HEAD - TAIL
@@ -63,7 +70,7 @@ def shortened(text: Text) -> Text:
 def picture(title: str, text: str) -> str:
     console = Console(record=True, width=COLUMNS, file=io.StringIO(), legacy_windows=False)
     console.print(Text(f"$ {title}", style="bold"))
-    console.print(shortened(Text.from_ansi(ERASED.sub("", text.replace("\r\n", "\n")).rstrip("\n"))))
+    console.print(shortened(Text.from_ansi(drop_erased(text).rstrip("\n"))))
     return FONTS.sub("", console.export_svg(title=title, unique_id="terminal"))
 
 

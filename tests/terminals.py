@@ -26,6 +26,8 @@ def run_on_terminal(command, env, **options):
                 if written.endswith(b"[y/N] "):
                     terminal.write(b"y\n")
     text = re.sub(r"\x1b\[[0-9;]*m", "", written.decode())
-    lines = [line.rpartition("\r\x1b[K")[2] for line in text.split("\r\n")]
+    lines = []
+    for line in text.split("\r\n"):
+        lines[len(lines) - line.count("\x1b[A") :] = [line.rpartition("\r\x1b[K")[2]]
     assert process.returncode == 0, "\n".join((command, *lines))
     return [line[at : at + COLUMNS] for line in lines[:-1] for at in range(0, len(line) or 1, COLUMNS)], text

@@ -33,7 +33,8 @@ MAX_REQUEST_BYTES = 1 << 16
 def select_variables():
     """Return the variables that a command inherits. With PYTHONPATH, it runs the source that the test has
     imported, such as a mutated copy."""
-    return {key: os.environ[key] for key in ("PATH", "LANG", "TERM", "PYTHONPATH") if key in os.environ}
+    names = ("PATH", "LANG", "TERM", "PYTHONPATH", "OVERWEAVE_PROGRESS")
+    return {key: os.environ[key] for key in names if key in os.environ}
 
 
 class Preloaded(subprocess.Popen):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, ParamSpec, Protocol, TypeVar
+from typing import Any, ParamSpec, Protocol, Self, TypeVar
 
 from .command import Change, CommandResult, Query, Secret
 from .errors import EngineError
@@ -26,10 +26,27 @@ Progress = Callable[[str, str], None]
 
 
 class Activity(str):
-    """A progress message that matters only until the next one, which replaces it on a terminal. Any other
-    message stays."""
+    """A progress message that matters only until its host's next one, which replaces it on a terminal. A pipe
+    does not get it. Any other message stays."""
 
-    __slots__ = ()
+
+class Wait(Activity):
+    """An activity that may take long, so that a pipe gets a line at its start."""
+
+
+class StepStart(Activity):
+    """The activity of a plan's step, which lasts until the `STEP_DONE` of ``step``.
+
+    A pipe gets one line for the ``announced_hosts``, when the first of them starts. Bookkeeping has none.
+    """
+
+    step: str
+    announced_hosts: Sequence[str]
+
+    def __new__(cls, text: str, step: str = "", announced_hosts: Sequence[str] = ()) -> Self:
+        start = super().__new__(cls, text)
+        start.step, start.announced_hosts = step or text, announced_hosts
+        return start
 
 
 @frozen

@@ -20,7 +20,7 @@ from overweave.core.not_asked import (
     require_all_connected,
 )
 from overweave.core.parallel import CancelFlag, ParallelResults, run_parallel
-from overweave.core.protocols import Progress, Recorder, discard_record
+from overweave.core.protocols import Activity, Progress, Recorder, discard_record
 from overweave.core.waiting import SystemClock
 from overweave.remote.audit import Audit, NullAudit, Run
 from overweave.remote.clients.engine import EngineApi
@@ -259,7 +259,7 @@ def connect(
         ssh_hosts[name].open()
 
     count = len(fleet.hosts)
-    progress("", f"connecting to {count} host{'s' if count > 1 else ''}")
+    progress("", Activity(f"connecting to {count} host{'s' if count > 1 else ''}"))
     try:
         # Nothing runs on the hosts yet, so an interrupt need not wait.
         outcome = run_parallel(

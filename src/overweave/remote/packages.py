@@ -9,7 +9,7 @@ from overweave.core.command import CommandResult, Query, change_script, query_fi
 from overweave.core.errors import CommandFailed, DeadlineExceeded
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.core.protocols import Activity, Clock, Progress, Reader, Writer
+from overweave.core.protocols import Clock, Progress, Reader, Wait, Writer
 from overweave.core.render import read_bundled_script
 from overweave.core.waiting import wait_until
 
@@ -185,7 +185,7 @@ class PackageManager:
             if result.status != LOCKED:
                 return result
             if holder != (holder := extract_last_line(result.output)):
-                self.progress(host, Activity(f"waiting for the package lock, which is held by {holder}"))
+                self.progress(host, Wait(f"waiting for the package lock, which is held by {holder}"))
             return None
 
         try:

@@ -11,7 +11,7 @@ from overweave.core.errors import EngineError, Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
 from overweave.core.model import OWN_PREFIXES, Host
 from overweave.core.not_asked import NAME_ALL_HOSTS
-from overweave.core.protocols import Activity, EngineReader
+from overweave.core.protocols import EngineReader, Wait
 from overweave.core.waiting import holds_within
 from overweave.fleet.interface.removal import Dead, Removal
 from overweave.fleet.session import Session
@@ -196,9 +196,7 @@ def is_deployed(facts: FleetFacts, name: str) -> bool:
 def _wait_until_declared_dead(session: Session, live: Live, name: str, address: str) -> None:
     """Wait until the peers consider the engine and the store agent at this address dead. Raises `Refused` if
     either keeps answering them."""
-    session.progress(
-        "", Activity(f"{address} answered a moment ago: waiting until the other hosts give it up")
-    )
+    session.progress("", Wait(f"{address} answered a moment ago: waiting until the other hosts give it up"))
     gossip = {other: str(gossip_view.address) for other, gossip_view in live.facts.views.items()}
 
     def is_silent() -> bool:

@@ -9,7 +9,7 @@ from functools import partial
 
 from overweave.checks.gather import gather_facts, poll_until_complete
 from overweave.core.errors import EngineError, Refused
-from overweave.core.protocols import Activity
+from overweave.core.protocols import Wait
 from overweave.core.waiting import holds_within
 from overweave.fleet.session import Session
 from overweave.remote.facts.fleet import FleetFacts
@@ -68,7 +68,7 @@ def gather_swarm_facts(session: Session, hosts: Mapping[str, HostFacts]) -> Flee
         nodes = swarm_facts.nodes.values() if swarm_facts else ()
         if session.lock.shared or not any(n.state == swarm.UNKNOWN and n.id in running for n in nodes):
             return True
-        session.progress("", Activity("waiting for the nodes to register with the swarm's new leader"))
+        session.progress("", Wait("waiting for the nodes to register with the swarm's new leader"))
         return False
 
     if managers:

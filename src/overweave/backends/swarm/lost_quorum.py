@@ -11,7 +11,7 @@ from overweave.core.errors import raise_refusals
 from overweave.core.findings import Finding, error, findings_to_refusals, warning
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.core.protocols import Activity
+from overweave.core.protocols import Wait
 from overweave.core.waiting import holds_within
 from overweave.deploy import changes
 from overweave.fleet.session import Session
@@ -92,7 +92,7 @@ def rejoin_gossip(session: Session, host: str) -> Plan:
 
     if not others or not is_sole_manager(facts, host) or has_peers():
         return Plan()
-    session.progress(host, Activity("waiting for the other hosts to find it in the gossip"))
+    session.progress(host, Wait("waiting for the other hosts to find it in the gossip"))
     if holds_within(REJOIN_SECONDS, has_peers, session.clock, interval=2):
         return Plan()
     if plan := plan_gossip_call(gather_facts(session), host):

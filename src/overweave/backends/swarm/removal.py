@@ -8,7 +8,7 @@ from dataclasses import replace
 from overweave.agent.gossip.memberlist import PORT as GOSSIP_PORT
 from overweave.core.errors import EngineError, Refused, raise_refusals
 from overweave.core.model import Host
-from overweave.core.protocols import Activity
+from overweave.core.protocols import Wait
 from overweave.core.waiting import holds_within
 from overweave.fleet.interface.removal import Dead, Removal
 from overweave.fleet.session import Session
@@ -124,7 +124,7 @@ def _await_node_down(session: Session, live: Live, name: str, address: str) -> L
     manager = live.facts.manager(session.fleet.names, besides=name)
     if not manager:
         return live
-    session.progress("", Activity(f"the swarm's managers still see {name}: waiting until they miss it"))
+    session.progress("", Wait(f"the swarm's managers still see {name}: waiting until they miss it"))
     latest = live.facts.swarm
 
     def is_node_down() -> bool:

@@ -9,7 +9,7 @@ from overweave.checks.gather_details import gather_machines
 from overweave.checks.preflight.migration import check_no_migration_running
 from overweave.core.errors import raise_refusals
 from overweave.core.findings import findings_to_refusals
-from overweave.core.protocols import Activity
+from overweave.core.protocols import Activity, Wait
 from overweave.fleet.fault import Checkup, Fault, fold_fault_effects
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.layers import is_lost_peer_error, rank_finding
@@ -40,7 +40,7 @@ def examine(session: Session, facts: FleetFacts | None = None) -> tuple[Checkup,
     first_pass = passes.find_faults()
     relays = get_configured_relays(passes.live.facts)
     if any(fault.moment and needs_recheck(fault) for fault in fold_fault_effects(first_pass, relays)):
-        session.progress("", Activity("found a problem: checking again whether it lasts"))
+        session.progress("", Wait("found a problem: checking again whether it lasts"))
     found = keep_persistent_faults(first_pass, passes.recheck, session.clock, relays)
     live = passes.live
     hanging_findings = find_hanging_host_outages(

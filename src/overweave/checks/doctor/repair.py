@@ -10,7 +10,7 @@ from functools import partial
 from overweave.checks.gather import await_engines
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
 from overweave.core.frozen import frozen
-from overweave.core.protocols import Activity
+from overweave.core.protocols import Wait
 from overweave.fleet.converge import NotConverged, converge
 from overweave.fleet.fault import Checkup
 from overweave.fleet.interface.lookup import backend_of
@@ -136,7 +136,7 @@ def repair(
         apply(plan, context, done, go_on=not interrupting)
         if any(step.remedy.phase in (Phase.FIREWALL, Phase.TUNNELS) for step in plan.steps):
             # They do so by themselves. Until then, they look as if they had to restart.
-            session.progress("", Activity("waiting until the engines have found each other"))
+            session.progress("", Wait("waiting until the engines have found each other"))
             await_engines(session, RECONNECT_SECONDS)
 
     examine_next = partial(examine_and_plan, session, gone, add_remedies)

@@ -10,7 +10,7 @@ from overweave.agent.model.probe_messages import Listing, ProbeSettings
 from overweave.agent.model.records import FAILED, KINDS, SUSPECT, Call, Endpoint, Published, Result
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.core.protocols import Activity
+from overweave.core.protocols import Wait
 from overweave.fleet.session import Session
 from overweave.network.units.agent_settings import build_agent_settings
 from overweave.remote.facts.fleet import FleetFacts
@@ -84,7 +84,7 @@ def run_probes(
         if not suspects or session.clock.monotonic() - started > MAX_RETRY_SECONDS:
             break
         session.progress(
-            "", Activity(f"{len(suspects)} of {len(results)} probes failed: checking whether that lasts")
+            "", Wait(f"{len(suspects)} of {len(results)} probes failed: checking whether that lasts")
         )
         session.clock.pause(PAUSE_SECONDS)
         listings = agents.call(listings, CheckRequests.survey)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from overweave.checks.gather import gather_facts
-from overweave.core.protocols import Activity
+from overweave.core.protocols import Wait
 from overweave.core.waiting import holds_within
 from overweave.fleet.session import Session
 from overweave.network.planning.anchor import find_anchors
@@ -29,7 +29,7 @@ def wait_for_boot_anchors(session: Session, facts: FleetFacts) -> FleetFacts:
 
     if hosts := _list_booting_hosts(facts):
         session.progress(
-            "", Activity(f"waiting until the boot unit has started the anchor on {', '.join(hosts)}")
+            "", Wait(f"waiting until the boot unit has started the anchor on {', '.join(hosts)}")
         )
         holds_within(BOOT_WAIT_SECONDS, have_all_booted, session.clock, interval=1)
     return facts

@@ -63,7 +63,7 @@ class FleetCall(Call):
 
 OUTPUT_OPTIONS = {
     "quiet": "show only the result and errors, no progress",
-    "verbose": "also show each command on a host with its exit code, and diffs of files in plans",
+    "verbose": "also show each step, each command on a host with its exit code, and diffs of files in plans",
     "no-color": "print without colour, as when NO_COLOR is set in the environment",
 }
 """Options of every cluster task."""

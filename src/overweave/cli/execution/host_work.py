@@ -10,7 +10,7 @@ from overweave.core.command import query
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
 from overweave.core.model import Host
 from overweave.core.parallel import CancelFlag
-from overweave.core.protocols import Activity
+from overweave.core.protocols import Wait
 from overweave.core.waiting import SystemClock, wait_until
 from overweave.fleet.session import connect
 from overweave.operations.maintenance import Reboot, Recovery
@@ -67,7 +67,7 @@ def reboot_host(
     name = _require_host(c, inventory, host).name
     with start_run(c, make_runbook_options(c.task_name, inventory, yes, risk_quorum=risk_quorum)) as run:
         outcome = perform_operation(run, Reboot(name, partial(survey_answering_projects, run.session)))
-    Progress()(name, Activity("waiting until it has rebooted"))
+    Progress()(name, Wait("waiting until it has rebooted"))
     wait_until(
         lambda: _ask_host(c, inventory, name, "sh", "-c", f"[ ! -e {REBOOT_MARK} ] && docker version"),
         what="the host is not back",

@@ -13,7 +13,7 @@ from shlex import join, quote
 from overweave.checks.check.run import run_check
 from overweave.cli.commands.check import check
 from overweave.core.errors import FleetError, Interrupted, OverweaveError, Refused
-from overweave.core.protocols import Activity
+from overweave.core.protocols import Wait
 from overweave.core.wording import split_comma_list
 from overweave.operations.maintenance import PatchHost, RecoverServices, Recovery
 from overweave.projects.change.answers import find_host_name
@@ -101,16 +101,16 @@ def await_health(c: FleetContext, inventory: str | None = None, recovery: Recove
     """Start the members that `reboot_host` has stopped, and wait for the ``recovery`` that it has returned.
     Then wait until `check` passes, as it does some time after a reboot. If not, that ends the runbook."""
     _recover_services(c, inventory, recovery)
-    deadline = time.monotonic() + HEALTH_SECONDS
+    deadline, progress = time.monotonic() + HEALTH_SECONDS, Progress()
     while time.monotonic() < deadline:
         with (
             _ignore_failure(),
-            start_run(c, replace(CHECKING_NETWORK, task=c.task_name, inventory=inventory)) as run,
+            start_run(c, replace(CHECKING_NETWORK, task=c.task_name, inventory=inventory), progress) as run,
         ):
             verdict = run.gather(run_check, partial(check_placements, run.session))
             if verdict.healthy:
                 return
-            run.progress("", Activity(f"waiting until the fleet is healthy: {verdict.summary}"))
+            run.progress("", Wait(f"waiting until the fleet is healthy: {verdict.summary}"))
         time.sleep(POLL_SECONDS)
     check(c, inventory=inventory)
 

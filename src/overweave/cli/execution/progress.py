@@ -3,48 +3,65 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from contextvars import ContextVar
 
 from rich.text import Text
 
 from overweave.cli.report import terminal
 from overweave.cli.report.truncation import summarize_hosts
 from overweave.core.printable import to_safe_line
-from overweave.core.protocols import STEP_DONE, Activity, CallRecord
+from overweave.core.protocols import STEP_DONE, Activity, CallRecord, StepStart, Wait
 
 from . import output_files
+from .activities import Activities
 from .options import VERBOSITY, Verbosity
 from .status_line import StatusLine, get_status_line
 from .timeline import Timeline
 
 MAX_LINE_LENGTH = 2000
 CLOCK_WIDTH = 9
-REPEAT_SECONDS = 60
+MAX_LIVE_LINES = 12
+MAX_HOSTS_LENGTH = 50
+TICK_SECONDS = 1
+SILENCE_SECONDS = 60
 """A log needs a sign of life: some CI services end a job that is silent."""
+STEPS_VARIABLE = "OVERWEAVE_PROGRESS"
+"""With the value ``steps``, a pipe gets every message when it comes."""
+
+_FOLLOWING: ContextVar[Progress | None] = ContextVar("following", default=None)
 
 
 class Progress:
     """A callback that prints progress messages on stderr, each with its host and the seconds since the
     start.
 
-    On a terminal, each `Activity` replaces the one before. Elsewhere, its repetitions are left out.
-    --quiet and --verbose decide how much is printed. The attribute ``also`` is a hook that receives every
-    host and message, even with --quiet.
+    A terminal shows each host's latest `Activity` in place. A pipe gets only the start of a `Wait` or of an
+    announced step, and a sign of life. --verbose prints everything, and --quiet nothing. The attribute
+    ``also`` is a hook that receives every host and message, even with --quiet.
     """
 
     def __init__(self) -> None:
         self._console = terminal.console(stderr=True)
         self._started = time.monotonic()
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         self._loudness = VERBOSITY.get()
         self.also: Callable[[str, str], None] = lambda host, what: None
         self._timeline: Timeline | None = None
         self._status = get_status_line() if terminal.is_brief(sys.stderr) else None
+        self._prints_all = self._loudness is Verbosity.VERBOSE or (
+            not self._status and os.environ.get(STEPS_VARIABLE) == "steps"
+        )
+        self._activities = Activities()
         self._last_message, self._same_hosts = "", list[str]()
         self._warnings: set[tuple[str, str]] = set()
+        self._held_warnings: dict[str, list[str]] | None = None
+        self._last_waits: dict[str, str] = {}
+        self._announced_steps: set[tuple[str, str]] = set()
         self._last_line, self._last_printed = ("", ""), 0.0
 
     def __call__(self, host: str, what: str) -> None:
@@ -57,16 +74,52 @@ class Progress:
         if self._timeline:
             self._timeline.begin(host, what, self.seconds)
         if self._loudness is not Verbosity.QUIET:
-            self._print_line(host, what)
+            with self._lock:
+                self._show_message(host, what)
 
     def sent(self, record: CallRecord) -> None:
         """Note a command or API call to a host in the timeline, and print it with its outcome if --verbose is
         given."""
+        step = record.what if record.outcome == STEP_DONE else ""
         if self._timeline:
-            step = record.what if record.outcome == STEP_DONE else ""
             self._timeline.record_answer(record.host, self.seconds, finished_step=step)
-        if self._loudness is Verbosity.VERBOSE:
-            self._print_line(record.host, f"{record.what} = {record.outcome}, {record.seconds:.3f} s")
+        with self._lock:
+            if self._loudness is Verbosity.VERBOSE:
+                self._print_line(record.host, f"{record.what} = {record.outcome}, {record.seconds:.3f} s")
+            elif step:
+                self._activities.finish_step(record.host, step)
+                self._refresh()
+
+    @contextlib.contextmanager
+    def follow_change(self) -> Iterator[None]:
+        """Show that the run is alive during the block, and print its warnings when it ends, however it
+        ends."""
+        if self._prints_all or self._loudness is Verbosity.QUIET:
+            yield
+            return
+        self._held_warnings, ended = {}, threading.Event()
+        token = _FOLLOWING.set(self)
+        threading.Thread(target=self._tick_until, args=(ended,), daemon=True).start()
+        try:
+            yield
+        finally:
+            ended.set()
+            _FOLLOWING.reset(token)
+            # A terminal that has hung up must not hide the run's own error.
+            with contextlib.suppress(OSError):
+                self.conclude()
+            self._held_warnings = None
+
+    def conclude(self) -> None:
+        """End all activities, and print the warnings so far, each once with all its hosts."""
+        with self._lock:
+            self._activities.clear()
+            if self._status:
+                self._status.end()
+            if held := self._held_warnings:
+                self._held_warnings = {}
+                for warning, hosts in held.items():
+                    self._print_line(_name_hosts(hosts), warning)
 
     @contextlib.contextmanager
     def drawn(self, task: str, file: str | None) -> Iterator[None]:
@@ -85,36 +138,89 @@ class Progress:
 
                 output_files.write_report("timeline", file, render_timeline_svg(task, self._timeline.lanes))
 
-    def _print_line(self, host: str, message: str) -> None:
-        with self._lock:
-            if self._status and self._update_status(self._status, host, message):
-                return
+    def _show_message(self, host: str, message: str) -> None:
+        if self._prints_all:
             is_repeated = isinstance(message, Activity) and (host, message) == self._last_line
-            if is_repeated and self.seconds - self._last_printed < REPEAT_SECONDS:
-                return
-            self._last_line, self._last_printed = (host, message), self.seconds
-            line = self._render_line(host, message)
-            self._console.print(
-                terminal.HangingLine(line, CLOCK_WIDTH + 2) if self._console.is_terminal else line
-            )
+            if not is_repeated or self._is_silent:
+                self._print_line(host, message)
+        elif isinstance(message, Activity):
+            self._activities.begin(host, message)
+            if self._status:
+                self._show_activities(self._status)
+            else:
+                self._announce_activity(host, message)
+        elif self._held_warnings is not None and message.startswith("warning"):
+            self._held_warnings.setdefault(message, []).append(host)
+        elif self._status:
+            self._print_on_terminal(self._status, host, message)
+        else:
+            self._print_line(host, message)
 
-    def _update_status(self, status: StatusLine, host: str, message: str) -> bool:
-        """Show an activity, or a message that another host has just had, in place. Return whether it is
-        one."""
-        is_repeated = bool(host) and message == self._last_message
-        if is_repeated:
+    def _announce_activity(self, host: str, activity: Activity) -> None:
+        """Print an activity into a pipe if it starts a wait or an announced step, or ends a long silence."""
+        if (host, activity) in self._announced_steps:
+            self._announced_steps.remove((host, activity))
+        elif isinstance(activity, StepStart) and (hosts := activity.announced_hosts):
+            self._announced_steps.update((other, activity) for other in hosts if other != host)
+            self._print_line(_name_hosts(hosts), activity)
+        elif isinstance(activity, Wait) and self._last_waits.get(host) != activity:
+            self._last_waits[host] = activity
+            self._print_line(host, activity)
+        elif self._is_silent:
+            self._print_line(host, activity)
+
+    def _show_activities(self, status: StatusLine) -> None:
+        self._last_message = ""
+        status.keep_final()
+        status.show(self._render_activities())
+
+    def _print_on_terminal(self, status: StatusLine, host: str, message: str) -> None:
+        """Print a message that stays. Hosts that repeat it share one further line."""
+        if host and message == self._last_message:
             self._same_hosts.append(host)
             line = self._render_line("", f"the same on {summarize_hosts(self._same_hosts)}")
-        else:
-            status.end()
-            self._same_hosts, self._last_message = [], "" if isinstance(message, Activity) else message
-            line = self._render_line(host, message)
-            if self._last_message:
-                return False
-        final = f"{line.plain}\n" if is_repeated else ""
-        line.truncate(self._console.width - 1)
-        status.show(line.plain, final)
-        return True
+            status.show([self._fit_line(line)], f"{line.plain}\n")
+            return
+        status.end()
+        self._last_message, self._same_hosts = message, []
+        self._print_line(host, message)
+        if self._activities.has_running_steps:
+            status.show(self._render_activities())
+
+    def _tick_until(self, ended: threading.Event) -> None:
+        while not ended.wait(TICK_SECONDS):
+            with self._lock, contextlib.suppress(OSError):
+                self._refresh()
+                if not self._status and self._is_silent and (busy := self._activities.list_busy()):
+                    host, activity = busy[0]
+                    others = f" (and {len(busy) - 1} more at work)" if busy[1:] else ""
+                    self._print_line(host, f"still: {activity}{others}")
+
+    def _refresh(self) -> None:
+        if self._status:
+            self._status.refresh(self._render_activities())
+
+    @property
+    def _is_silent(self) -> bool:
+        return self.seconds - self._last_printed >= SILENCE_SECONDS
+
+    def _print_line(self, host: str, message: str) -> None:
+        self._last_line, self._last_printed = (host, message), self.seconds
+        line = self._render_line(host, message)
+        self._console.print(
+            terminal.HangingLine(line, CLOCK_WIDTH + 2) if self._console.is_terminal else line
+        )
+
+    def _render_activities(self) -> list[str]:
+        # A line that has scrolled off the screen can't be erased.
+        limit = max(2, min(MAX_LIVE_LINES, self._console.height - 1))
+        return [self._fit_line(self._render_line(*row)) for row in self._activities.list_rows(limit)]
+
+    def _fit_line(self, line: Text) -> str:
+        """Cut a line so that it does not wrap, even when the terminal echoes ``^C`` after it."""
+        fitted = line.copy()
+        fitted.truncate(self._console.width - 3)
+        return fitted.plain
 
     def _render_line(self, host: str, message: str) -> Text:
         clock, host_column = f"{self.seconds:5.1f} s  ", f"{to_safe_line(host):<9} " if host else ""
@@ -124,3 +230,13 @@ class Progress:
     def seconds(self) -> float:
         """The seconds since the run started."""
         return time.monotonic() - self._started
+
+
+def prepare_question() -> None:
+    """Print the warnings that a changing run has held back: the user's answer may depend on them."""
+    if progress := _FOLLOWING.get():
+        progress.conclude()
+
+
+def _name_hosts(hosts: Sequence[str]) -> str:
+    return summarize_hosts([*dict.fromkeys(filter(None, hosts))], MAX_HOSTS_LENGTH)

@@ -39,7 +39,7 @@ from . import messages, output_files, printed_commands
 from .executor import FleetContext
 from .fleet import load_fleet
 from .inventory_file import VAGRANT_PREFIX
-from .progress import Progress
+from .progress import Progress, prepare_question
 from .run_log import open_run_log
 
 if TYPE_CHECKING:
@@ -95,6 +95,8 @@ def open_session(
     with contextlib.ExitStack() as stack:
         log = stack.enter_context(open_run_log(c.task_name, progress, may_change=exclusive))
         progress.also = log.note
+        if exclusive:
+            stack.enter_context(progress.follow_change())
         stack.callback(terminal.LOG_DETAILS.set, terminal.LOG_DETAILS.get())
         terminal.LOG_DETAILS.set(log.note)
 
@@ -249,6 +251,7 @@ def prompt_yes_no(question: str) -> bool:
 
 def prompt_line(question: str) -> str:
     """Ask the question at the terminal, and return the answer in lower case."""
+    prepare_question()
     # Standard output may be JSON for a program.
     sys.stderr.write(messages.format_for_stderr(question) + " ")
     sys.stderr.flush()

@@ -1,4 +1,4 @@
-"""The terminal's last line, which shows what a task is doing until anything else is printed."""
+"""The terminal's last lines, which show what a task is doing until anything else is printed."""
 
 from __future__ import annotations
 
@@ -6,30 +6,45 @@ import atexit
 import contextlib
 import sys
 import threading
+from collections.abc import Sequence
 from functools import cache
 from typing import Any, TextIO
 
 ERASE_LINE = "\r\x1b[K"
+ERASE_LINE_ABOVE = "\x1b[A" + ERASE_LINE
 
 
 class StatusLine:
-    """A line of stderr that is erased before any other output, also that of a runbook's `print`."""
+    """Lines of stderr that are erased before any other output, also that of a runbook's `print`."""
 
     def __init__(self) -> None:
         self._stream, self._lock = sys.stderr, threading.RLock()
-        self._ending = ""
+        self._erasure = self._final = ""
         sys.stdout, sys.stderr = _SharedStream(sys.stdout, self), _SharedStream(sys.stderr, self)
         atexit.register(self.end)
 
-    def show(self, text: str, final: str = "") -> None:
-        """Replace the line by a text that fits into it. `end` replaces that by the lines of ``final``."""
+    def show(self, lines: Sequence[str], final: str = "") -> None:
+        """Replace the lines by others that fit the terminal. `end` replaces those by the text ``final``."""
         with self._lock:
-            self._ending = ERASE_LINE + final
-            self._write(ERASE_LINE + text)
+            erasure = self._erasure or ERASE_LINE
+            self._erasure, self._final = ERASE_LINE + ERASE_LINE_ABOVE * (len(lines) - 1), final
+            self._write(erasure + "\n".join(lines))
+
+    def refresh(self, lines: Sequence[str]) -> None:
+        """Replace the lines, unless other output has erased them, or they stand for a text that stays."""
+        with self._lock:
+            if self._erasure and not self._final:
+                self.show(lines)
+
+    def keep_final(self) -> None:
+        """End the lines if they stand for a text that stays."""
+        with self._lock:
+            if self._final:
+                self.end()
 
     def end(self) -> None:
         with self._lock:
-            ending, self._ending = self._ending, ""
+            ending, self._erasure, self._final = self._erasure + self._final, "", ""
             self._write(ending)
 
     def _write(self, text: str) -> None:

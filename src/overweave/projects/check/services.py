@@ -19,7 +19,7 @@ from overweave.core.errors import Unreachable
 from overweave.core.findings import Finding, Severity, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
-from overweave.core.protocols import Activity
+from overweave.core.protocols import Wait
 from overweave.fleet.interface.lookup import describe_control_plane
 from overweave.fleet.session import Session
 from overweave.projects.hosts.held import advise_on_ending_hold
@@ -64,7 +64,7 @@ def judge_services(
         if not (failing and may_pass) or session.clock.monotonic() > deadline:
             break
         host, first = failing[0]
-        session.progress(host, Activity(to_safe_line(f"watching whether {first.container} recovers")))
+        session.progress(host, Wait(to_safe_line(f"watching whether {first.container} recovers")))
         session.clock.pause(2)
     findings = [
         error("placement.unmeasured", f"its services are unknown: {e.message}", host=host)

@@ -47,6 +47,7 @@ class StartContainers(ServiceStep):
     seconds: float | None
     is_awaited_later: bool = False
     starts_containers = True
+    is_announced = True
 
     def __str__(self) -> str:
         return f"{'restart' if self.is_restart else 'start'} {', '.join(self.services)}"
@@ -77,6 +78,7 @@ class AwaitContainers(ProjectStep):
 
     services: Sequence[str]
     seconds: float
+    is_announced = True
 
     def __str__(self) -> str:
         return f"wait for {', '.join(self.services)}"

@@ -50,6 +50,7 @@ class HandOverData(ProjectStep):
     key: str
     source: str
     target: str
+    is_announced = True
 
     def __str__(self) -> str:
         return f"move {self.source} to {self.target}"

@@ -163,6 +163,8 @@ def _relay_requests(
 
 @frozen
 class CopyAhead(MoveStep):
+    is_announced = True
+
     def __str__(self) -> str:
         return f"copy {self._data} ({format_size(self.transfer.size)}) {self._way} while it is in use"
 
@@ -176,6 +178,8 @@ class CopyAhead(MoveStep):
 @frozen
 class CatchUp(MoveStep):
     """Repeat the copy for as long as that makes the rest smaller."""
+
+    is_announced = True
 
     def __str__(self) -> str:
         return f"copy what has changed meanwhile in {self._data}"
@@ -198,6 +202,8 @@ class CatchUp(MoveStep):
 class CopyData(MoveStep):
     """Complete the copy of data that nobody writes to any more, compare all of it with its source, and put it
     in its place."""
+
+    is_announced = True
 
     def __str__(self) -> str:
         if self.transfer.carrier:

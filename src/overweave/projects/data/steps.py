@@ -112,6 +112,7 @@ class RestoreBackup(ProjectStep):
     keys: Sequence[str]
     seconds: float
     skips_check: bool
+    is_announced = True
 
     def __str__(self) -> str:
         return f"start {self.service} without any network, and restore {self.backup}"

@@ -33,6 +33,7 @@ class BuildImages(ProjectStep):
     builds: Sequence[Build] = field(repr=False)
     pull: bool
     shipment: Shipment = field(repr=False)
+    is_announced = True
 
     def __str__(self) -> str:
         return f"build {', '.join(build.images[0] for build in self.builds)}"
@@ -64,6 +65,7 @@ class PullServiceImage(ProjectStep):
     may_keep: bool = False
     references: Sequence[str] = ()
     obstacle: str = ""
+    is_announced = True
 
     def __str__(self) -> str:
         return f"{'pull or else build' if self.otherwise else 'pull'} {self.image}"
@@ -95,6 +97,7 @@ class PullKeptImage(ProjectStep):
     image: str
     platform: str
     published: Published
+    is_announced = True
 
     def __str__(self) -> str:
         return f"pull the {self.image} of that release"
@@ -121,6 +124,7 @@ class CopyImage(ProjectStep):
     image: str
     tag: str
     origin: str
+    is_announced = True
 
     def __str__(self) -> str:
         if self.source == self.host:

@@ -37,6 +37,7 @@ class AwaitMembers(ProjectStep):
     listening: Collection[str] = ()
     stopping: Sequence[Member] = ()
     away: Sequence[Member] = ()
+    is_announced = True
 
     @property
     def endangers(self) -> tuple[str, ...]:

@@ -113,6 +113,7 @@ class StartServices(ServiceStep):
     lookout: Lookout = field(repr=False, compare=False)
     spared: Collection[str] = ()
     standby: StandbyJudge | None = field(default=None, repr=False, compare=False)
+    is_announced = True
 
     @property
     def restarts(self) -> tuple[str, ...]:
@@ -258,6 +259,7 @@ class AwaitServices(ProjectStep):
     rolled: Sequence[str]
     lookout: Lookout = field(repr=False, compare=False)
     addresses: AddressScope | None = field(default=None, repr=False)
+    is_announced = True
 
     @property
     def services(self) -> list[str]:
@@ -299,6 +301,7 @@ class RevisitServices(ProjectStep):
 @frozen
 class Pause(ProjectStep):
     seconds: float
+    is_announced = True
 
     def __str__(self) -> str:
         return f"wait {self.seconds:g} s"
@@ -323,6 +326,8 @@ class SettleUpdates(ProjectStep):
 
 @frozen
 class StopServices(ServiceStep):
+    is_announced = True
+
     def __str__(self) -> str:
         return f"stop {', '.join(self.services)}"
 
@@ -367,6 +372,7 @@ class RemoveServices(ServiceStep):
     drain: float = 0
     copied: Copied | None = field(default_factory=dict, repr=False)
     hooks: list[Hook] = field(default_factory=list, repr=False, compare=False)
+    is_announced = True
 
     def __str__(self) -> str:
         kept = f", and keep {abbreviate_names(map(describe_data, self.left))}" if self.left else ""

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 
 from overweave.core.command import change_script, query
 from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError
-from overweave.core.protocols import Activity, Json, Writer, call_ignoring_404
+from overweave.core.protocols import Activity, Json, Wait, Writer, call_ignoring_404
 from overweave.remote.facts.base.parsing import parse_properties
 from overweave.remote.facts.docker.containers import pick_primary_name
 from overweave.remote.facts.docker.engine import MANAGED_LABELS
@@ -95,7 +95,7 @@ def _wait_for_boot_unit(host: str, context: StepContext) -> None:
         return state.get("ActiveState") in ("inactive", "failed") and not is_queued
 
     context.progress(
-        host, Activity(f"containers have stale endpoints: waiting for {boot_unit.UNIT} to remove them")
+        host, Wait(f"containers have stale endpoints: waiting for {boot_unit.UNIT} to remove them")
     )
     with contextlib.suppress(DeadlineExceeded):
         context.wait(has_ended, BOOT_UNIT_SECONDS, interval=1.0)

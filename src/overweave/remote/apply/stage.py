@@ -12,7 +12,7 @@ from typing import cast
 from overweave.core.errors import OverweaveError
 from overweave.core.grouping import group_by_key
 from overweave.core.parallel import MAX_PARALLEL_HOSTS, run_parallel
-from overweave.core.protocols import STEP_DONE, Activity, CallRecord
+from overweave.core.protocols import STEP_DONE, CallRecord, Progress, StepStart
 from overweave.remote import undo
 from overweave.remote.audit import FAILED, OK
 from overweave.remote.steps import ProvideImage, RestartEngine, Stage, Step, UpgradeEngine
@@ -39,6 +39,7 @@ def run_stage(stage: Stage, context: StepContext, done: Done) -> None:
     Raises the errors of all hosts that failed, when the others have finished.
     """
     by_host = group_by_key((step.host, step) for step in stage.steps)
+    context = replace(context, progress=_add_announced_hosts(stage, context.progress))
 
     def run_host_steps(host: str) -> None:
         remaining = by_host[host]
@@ -65,6 +66,22 @@ def run_stage(stage: Stage, context: StepContext, done: Done) -> None:
     if "" in by_host:
         run_host_steps("")
     context.each(filter(None, by_host), run_host_steps_throttled if stage.in_turns else run_host_steps)
+
+
+def _add_announced_hosts(stage: Stage, progress: Progress) -> Progress:
+    """Return a callback that adds to the start of an announced step all hosts that have it in this stage."""
+    hosts = group_by_key(
+        (str(step), step.host)
+        for step in stage.steps
+        if step.is_announced or step.destructive or step.restarts
+    )
+
+    def report(host: str, message: str) -> None:
+        if isinstance(message, StepStart) and host in hosts.get(message.step, ()):
+            message.announced_hosts = hosts[message.step]
+        progress(host, message)
+
+    return report
 
 
 def _pop_leading_file_steps(steps: list[Step]) -> list[FileStep]:
@@ -120,7 +137,7 @@ def _report_step(step: Step, context: StepContext, done: Done) -> Iterator[None]
     """Report the step that the block runs to the user, the audit log and the run's log."""
     host = step.host
     context.cancel.check()
-    context.progress(host, Activity(f"{step}: {step.why}" if step.restarts else str(step)))
+    context.progress(host, StepStart(f"{step}: {step.why}" if step.restarts else str(step), str(step)))
     started = context.clock.monotonic()
     try:
         yield

@@ -24,6 +24,8 @@ class BaseStep(ABC):
     - ``destructive``: whether the step loses data or state.
     - ``stops_user_containers``: whether `restarts` are the user's containers, which needs consent.
     - ``starts_containers``: whether the step needs an engine that can write to its data root.
+    - ``is_announced``: whether a pipe gets a line at its start, because it may take long or is what the user
+      asked for. A step that is destructive or restarts something always gets one.
     - ``affects``: the fields of `HostFacts` that the step can change, besides the engine, its unit and the
       interfaces; None for all. Subclasses don't inherit it.
     """
@@ -33,6 +35,7 @@ class BaseStep(ABC):
     destructive: ClassVar[bool] = False
     stops_user_containers: ClassVar[bool] = False
     starts_containers: ClassVar[bool] = False
+    is_announced: ClassVar[bool] = False
     affects: ClassVar[tuple[str, ...] | None] = None
 
     @abstractmethod

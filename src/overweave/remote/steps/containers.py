@@ -199,6 +199,7 @@ class StartContainers(MoveStep):
     """Start containers in parallel. Those that already run are left alone."""
 
     names: tuple[str, ...]
+    is_announced = True
 
     def __str__(self) -> str:
         return f"start {', '.join(self.names)}"

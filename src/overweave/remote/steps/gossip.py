@@ -49,6 +49,7 @@ class PassGate(BaseStep):
     prove: bool = False
     started: bool = False
     later: tuple[str, ...] = ()
+    is_announced = True
 
     def __str__(self) -> str:
         parts = ["engine running"]

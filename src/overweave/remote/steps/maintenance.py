@@ -56,6 +56,7 @@ class RunPatchCommand(HostStep):
 
     command: str = field(repr=False)
     undo = no_undo("only the user knows what the command does")
+    is_announced = True
 
     def __str__(self) -> str:
         return "run the command as root"
@@ -85,6 +86,7 @@ class RebootHost(HostStep):
     """Have a host reboot after three seconds, so that the run can still end its work there."""
 
     undo = no_undo("a reboot can't be taken back")
+    is_announced = True
 
     def __str__(self) -> str:
         return "reboot"

@@ -54,6 +54,7 @@ class ConnectTunnel(MeshStep):
     entries: Mapping[str, tuple[PeerEntry, ...]] = field(repr=False)
     previous: Mapping[str, str] = field(repr=False)
     relayed: tuple[str, ...] = ()
+    is_announced = True
 
     @property
     def hosts(self) -> tuple[str, ...]:
@@ -177,6 +178,7 @@ class ReplaceTunnelKeys(MeshStep):
 
     keys: Mapping[str, str]
     previous: Mapping[str, str] = field(repr=False)
+    is_announced = True
 
     @property
     def hosts(self) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from overweave.core.command import change, change_script
 from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError
 from overweave.core.frozen import frozen
-from overweave.core.protocols import Activity, Json, call_ignoring_404
+from overweave.core.protocols import Json, Wait, call_ignoring_404
 from overweave.remote.undo import UndoRecord, format_recorded_container
 
 from .base import HostStep, MeshStep, abbreviate_names, no_undo
@@ -301,7 +301,7 @@ def _await_health(context: StepContext, restart: Restart) -> None:
         state = _read_state(context, restart)
         return not state.get("Running") or (state.get("Health") or {}).get("Status") != "starting"
 
-    context.progress(restart.host, Activity(f"waiting until {restart.name} is healthy"))
+    context.progress(restart.host, Wait(f"waiting until {restart.name} is healthy"))
     with contextlib.suppress(DeadlineExceeded):
         context.wait(has_verdict, HEALTH_SECONDS, interval=0.2, longest=0.5)
 

@@ -33,6 +33,7 @@ class PackageStep(HostStep):
     manager: str
     packages: tuple[str, ...]
     listed_in = TUNNEL_PACKAGES_FILE
+    is_announced = True
 
     def _make_package_manager(self, context: StepContext) -> PackageManager:
         return PackageManager(self.manager, context.clock, context.progress, self.listed_in)

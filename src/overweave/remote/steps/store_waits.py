@@ -21,6 +21,8 @@ LEADER_SECONDS = 30.0
 class AwaitLeader(HostStep):
     """Wait until the store, asked through ``host``, has elected a leader."""
 
+    is_announced = True
+
     def __str__(self) -> str:
         return "wait until the store has elected a leader"
 

@@ -39,6 +39,7 @@ class InitSwarm(HostStep):
     port: int
     pool: str = ""
     affects = ("node_certificate",)
+    is_announced = True
 
     def __str__(self) -> str:
         pool = f", networks from {self.pool}" if self.pool else ""
@@ -75,6 +76,7 @@ class JoinSwarm(HostStep):
     availability: str = ""
     new: bool = False
     affects = ("node_certificate",)
+    is_announced = True
 
     def __str__(self) -> str:
         at = self.address if self.port == MANAGER_PORT else join_address_port(self.address, self.port)

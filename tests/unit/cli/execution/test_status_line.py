@@ -37,10 +37,41 @@ def test_only_warnings_and_other_output_stay_on_a_terminal():
     assert written.endswith("ending\r\x1b[K")
 
 
-def test_verbose_and_pipes_get_every_line():
+def test_verbose_and_pipes_that_ask_for_steps_get_every_line():
     assert "\x1b[K" not in list_rows("VERBOSITY.set(Verbosity.VERBOSE)")[1]
     piped = subprocess.run((sys.executable, "-c", PROGRAM.format("")), capture_output=True, check=True)
     assert piped.stderr.count(b"\n") == 54
+
+
+BUSY_PROGRAM = """
+from overweave.cli.execution.progress import Progress
+from overweave.core.protocols import STEP_DONE, CallRecord, StepStart
+progress = Progress()
+print("the plan")
+with progress.follow_change():
+    for number in range(1, {} + 1):
+        progress(f"web{{number}}", StepStart("pull nginx"))
+        progress(f"web{{number}}", "warning: its clock is late")
+    progress.sent(CallRecord("web1", "pull nginx", 1, STEP_DONE))
+    print("the verdict")
+"""
+
+
+def list_live_rows(hosts):
+    """Return the last rows that were shown in place, after checking that none of them stays."""
+    rows, written = run_on_terminal(shlex.join((sys.executable, "-c", BUSY_PROGRAM.format(hosts))), {})
+    assert (rows[:2], len(rows)) == (["the plan", "the verdict"], 3)
+    assert rows[2].endswith(" warning: its clock is late")
+    last = [part for part in written.split("\r\x1b[K") if "pull nginx" in part][-1]
+    return [" ".join(row.partition(" s  ")[2].split()) for row in last.split("\r\n")]
+
+
+def test_each_host_has_a_live_line_which_other_output_erases():
+    assert list_live_rows(3) == ["web1 done: pull nginx", "web2 pull nginx", "web3 pull nginx"]
+
+
+def test_large_fleet_shows_the_hosts_that_are_at_work():
+    assert list_live_rows(50) == [*(f"web{n} pull nginx" for n in range(2, 13)), "and 39 more hosts"]
 
 
 FAILING_PROGRAM = """

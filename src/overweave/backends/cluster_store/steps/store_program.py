@@ -152,6 +152,7 @@ class RunService(HostStep):
     previous: str = field(default="", repr=False)
     replace: bool = False
     new_data: str = ""
+    is_announced = True
 
     def __str__(self) -> str:
         return f"{'restart' if self.replace else 'run'} service {self.unit}"

@@ -60,6 +60,7 @@ class RunRouted(AgentUpdate, FileStep):
     what: str
     there: bool = False
     affects = ("parts", "tunnel")
+    is_announced = True
 
     def __str__(self) -> str:
         return f"{'update' if self.there else 'install'} {UNIT}: {self.what}"
