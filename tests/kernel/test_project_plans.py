@@ -9,9 +9,9 @@ from tests.kernel.test_project_data import Shop
 from tests.large_project import APPLICATION, PLACES, SERVICES, describe_files, require_two_screens
 
 from overweave.cli.execution.options import VERBOSITY, Verbosity
-from overweave.cli.report.change_plan import render_change_plan
-from overweave.cli.report.projects import render_placements
-from overweave.cli.report.terminal import SafeConsole
+from overweave.cli.report.change_plan import render_applied_change, render_change_plan
+from overweave.cli.report.projects import render_placements, summarize_placements
+from overweave.cli.report.terminal import STEPS_VARIABLE, SafeConsole
 from overweave.core.errors import FleetError
 
 pytestmark = pytest.mark.kernel
@@ -75,6 +75,30 @@ def test_start_update_rollback_and_drain_of_20_services_each_fit_two_screens(sho
     drained = shop.preview_shortly("drain b --move-data")
     assert "stop search, storage, because its data moves" in drained
     assert "as outdated" in drained
+
+
+def test_summary_names_what_stops_and_which_data_moves_but_no_bookkeeping(shop, monkeypatch):
+    def summarize(command):
+        outcome, output = shop.type(command, dry_run=True), io.StringIO()
+        for part in (
+            render_applied_change(outcome.plan, "abc"),
+            summarize_placements(outcome.planned.projects),
+        ):
+            SafeConsole(file=output, width=10_000).print(part)
+        text = output.getvalue()
+        assert len(text.splitlines()) <= 22, text
+        assert not [name for step in outcome.plan.steps for name in step.restarts if name not in text]
+        assert not [word for word in ("record", ": none", "Compose files") if word in text]
+        return text
+
+    monkeypatch.delenv(STEPS_VARIABLE)
+    shop.write_release(1)
+    assert "postgres" in summarize(f"up {PLACE_OPTIONS}")
+    shop.type(f"up {PLACE_OPTIONS}")
+    shop.b.engine.locate(f"{shop.find(shop.b, 'search').mounts[0]['Source']}/row").write_text("row")
+    assert "copy the volume shop_search" in summarize("drain b --move-data")
+    shop.write_release(2)
+    assert "proxy (it publishes a fixed port" in summarize("up")
 
 
 def test_verbose_plan_has_every_step_and_a_first_start_has_none_twice(shop):

@@ -7,6 +7,8 @@ import re
 
 import pytest
 import yaml
+from benchmarks.stock_image import STOCK
+from tests.lab.blog import NGINX_SETTINGS, VARIABLES, StandInBlog
 from tests.lab.differential import clients
 from tests.lab.marks import CURRENT
 from tests.lab.projects import SERVER, Project, create_project_bed
@@ -16,6 +18,8 @@ from tests.large_project import PLACES, STORES, describe_files, require_two_scre
 
 pytestmark = pytest.mark.lab
 
+MAX_REPORT_LINES = 26
+"""With those of the progress, a run has 40."""
 SINGLE_HOST = """\
 networks: {default: {ipam: {config: [{subnet: 172.28.0.0/24}]}}}
 services:
@@ -90,6 +94,31 @@ def test_plans_of_20_services_fit_two_screens(hosts):
     shop.write(describe_files(2, hosts.image, is_built=True))
     update = preview(shop)
     assert ("shop-scheduler-1" in update, "proxy (it publishes a fixed port" in update) == (True, True)
+
+
+@pytest.mark.parametrize("is_running", [False, True], ids=["first", "take-over"])
+def test_plan_and_verdict_of_a_blog_are_short(hosts, is_running):
+    blog = StandInBlog(hosts)
+    STOCK.load(hosts.hosts[0])
+    compose = blog.make_compose_file().replace("httpd -f -h /var/lib/mysql", "httpd -f -h /etc")
+    blog.write(
+        {"compose.yaml": compose, "nginx.conf": NGINX_SETTINGS, ".env": f"{VARIABLES}DB_NAME=hostname"}
+    )
+    blog.write_release(1)
+    if is_running:
+        hosts.machine("cp", "-r", str(blog.folder), f"/proc/{hosts.hosts[0].pid}/root/opt/")
+        blog.on(1, "cd /opt/blog; docker build -t blog-wordpress wordpress; docker compose up -d")
+    places = [] if is_running else blog.place(nginx=1, wordpress=2, db=3)
+    report = blog.up(*places, environment={"OVERWEAVE_PROGRESS": ""}).ok().out
+    print(report)
+    assert len(report.splitlines()) <= MAX_REPORT_LINES
+    assert f"blog answers at {blog.url}/" in report.splitlines()[-1]
+    assert ("create a swarm" in report, "\nhealthy: " in report) == (True, True)
+    harms = ("or stop: blog-nginx, blog-wordpress", "remove network blog_default", "down for a moment: word")
+    assert [harm in report for harm in harms] == [is_running] * len(harms)
+    (log,) = hosts.home.rglob("*-up-*.log")
+    for detail in ("record the placement", "peers   6 passed", "overweave-anchor"):
+        assert (detail in report, detail in log.read_text()) == (False, True)
 
 
 def test_adoption_ends_as_it_was_planned(hosts):

@@ -211,7 +211,7 @@ def report_outcome(
         run.show(text.render_proof(proof), report)
         run.progress("", f"{proof.summary}; no service was started")
         exit_unless(False)
-    shown = [check_text.render_verdict(verdict)] if verdict else []
+    shown = [check_text.summarize_verdict(verdict)] if verdict else []
     host_addresses = {host.name: host.access.address for host in run.session.wanted.hosts}
     addresses = (
         *render_other_ports(result.planned.projects, visits, host_addresses),

@@ -19,7 +19,7 @@ from overweave.projects.daily.downtime import survey_answering_projects
 from overweave.remote.steps.maintenance import REBOOT_MARK
 
 from .executor import FleetContext
-from .operations import perform_operation
+from .operations import perform_operation, summarize_proposal
 from .options import HOSTS, make_runbook_options
 from .progress import Progress
 from .runner import find_fleet_host, start_run
@@ -66,7 +66,8 @@ def reboot_host(
     """
     name = _require_host(c, inventory, host).name
     with start_run(c, make_runbook_options(c.task_name, inventory, yes, risk_quorum=risk_quorum)) as run:
-        outcome = perform_operation(run, Reboot(name, partial(survey_answering_projects, run.session)))
+        reboot = Reboot(name, partial(survey_answering_projects, run.session))
+        outcome = perform_operation(run, reboot, partial(summarize_proposal, run))
     Progress()(name, Wait("waiting until it has rebooted"))
     wait_until(
         lambda: _ask_host(c, inventory, name, "sh", "-c", f"[ ! -e {REBOOT_MARK} ] && docker version"),

@@ -22,7 +22,7 @@ from overweave.projects.daily.downtime import order_sick_first, survey_answering
 from overweave.projects.survey.facts import survey_drains, survey_started_projects
 
 from .executor import FleetContext
-from .operations import perform_operation
+from .operations import perform_operation, summarize_proposal
 from .options import CHECKING_NETWORK, HOSTS, make_runbook_options
 from .progress import Progress
 from .runner import find_fleet_host, start_run
@@ -94,7 +94,8 @@ def patch_host(
 ) -> None:
     """Run a shell command as root on a host, and show its last line meanwhile. Raises if it fails."""
     with start_run(c, make_runbook_options(c.task_name, inventory, yes, risk_quorum=risk_quorum)) as run:
-        perform_operation(run, PatchHost(host, command, partial(survey_answering_projects, run.session)))
+        patch = PatchHost(host, command, partial(survey_answering_projects, run.session))
+        perform_operation(run, patch, partial(summarize_proposal, run))
 
 
 def await_health(c: FleetContext, inventory: str | None = None, recovery: Recovery = ()) -> None:
@@ -121,9 +122,8 @@ def _recover_services(c: FleetContext, inventory: str | None, recovery: Recovery
     while True:
         try:
             with start_run(c, make_runbook_options(c.task_name, inventory, yes=False)) as run:
-                perform_operation(
-                    run, RecoverServices(partial(survey_started_projects, run.session), recovery)
-                )
+                recover = RecoverServices(partial(survey_started_projects, run.session), recovery)
+                perform_operation(run, recover, partial(summarize_proposal, run))
             return
         except OverweaveError as e:
             if e.exit_code in (Interrupted.exit_code, Refused.exit_code):

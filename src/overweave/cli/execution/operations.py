@@ -10,6 +10,7 @@ from typing import Any, Generic
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from overweave.cli.report.terminal import summarize
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
@@ -54,11 +55,24 @@ def perform_operation(
 
 def render_proposal(run: TaskRun, proposal: Proposal[Details]) -> RenderableType:
     """Render a proposal's findings, its plan and its warnings."""
-    warnings = (
+    return Group(run.render_plan(proposal.plan, proposal.findings), *_render_warnings(proposal))
+
+
+def summarize_proposal(run: TaskRun, proposal: Proposal[Details]) -> RenderableType:
+    """Render a proposal that is about to run. Its summary has only the main steps of the plan."""
+    from overweave.cli.report.change_plan import render_main_steps
+    from overweave.cli.report.findings_text import render_findings
+
+    steps = render_main_steps(proposal.plan, run.session.fleet.names)
+    summary = Group(*render_findings(proposal.findings), steps, *_render_warnings(proposal))
+    return summarize(render_proposal(run, proposal), summary)
+
+
+def _render_warnings(proposal: Proposal[Details]) -> list[Text]:
+    return [
         Text(f"warning: {to_safe_line(sentence, MAX_WARNING_LENGTH)}", style="bold yellow")
         for sentence in proposal.warnings
-    )
-    return Group(run.render_plan(proposal.plan, proposal.findings), *warnings)
+    ]
 
 
 def proposal_to_json(proposal: Proposal[Details]) -> Mapping[str, Any]:
@@ -69,7 +83,7 @@ def proposal_to_json(proposal: Proposal[Details]) -> Mapping[str, Any]:
 
 
 def render_brief_plan(session: Session, plan: Plan) -> RenderableType:
-    """Render a plan that is about to run. A terminal gets its size, and all that it stops or removes."""
+    """Render a plan that is about to run. Its summary has its size, and all that it stops or removes."""
     # Imported late: a run with nothing to do shows no plan.
     from overweave.cli.report.plan_text import render_applied_plan
 

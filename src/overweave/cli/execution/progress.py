@@ -30,8 +30,6 @@ MAX_HOSTS_LENGTH = 50
 TICK_SECONDS = 1
 SILENCE_SECONDS = 60
 """A log needs a sign of life: some CI services end a job that is silent."""
-STEPS_VARIABLE = "OVERWEAVE_PROGRESS"
-"""With the value ``steps``, a pipe gets every message when it comes."""
 
 _FOLLOWING: ContextVar[Progress | None] = ContextVar("following", default=None)
 
@@ -54,7 +52,7 @@ class Progress:
         self._timeline: Timeline | None = None
         self._status = get_status_line() if terminal.is_brief(sys.stderr) else None
         self._prints_all = self._loudness is Verbosity.VERBOSE or (
-            not self._status and os.environ.get(STEPS_VARIABLE) == "steps"
+            not self._status and os.environ.get(terminal.STEPS_VARIABLE) == "steps"
         )
         self._activities = Activities()
         self._last_message, self._same_hosts = "", list[str]()

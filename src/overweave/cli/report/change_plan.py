@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator, Sequence
 from itertools import pairwise, takewhile
 from typing import NamedTuple
@@ -15,19 +14,39 @@ from overweave.backends.swarm.steps.swarm_network import EndReservation, Reserve
 from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.core.grouping import group_by_key
 from overweave.core.model import OWN_IMAGE
+from overweave.core.wording import join_first_items
 from overweave.projects.data.copying import CatchUp
-from overweave.projects.data.steps import CheckRoom, RememberData
+from overweave.projects.data.steps import CheckRoom, LeaveData, RememberData
+from overweave.projects.hosts.drain import MarkHost
+from overweave.projects.images.steps import IMAGE_STEPS
 from overweave.projects.releases.steps import ReleaseStep
 from overweave.projects.steps.addresses import TranslateAddresses
 from overweave.projects.steps.base import ProjectStep
 from overweave.projects.steps.files import CopyFiles, VerifyProject
+from overweave.projects.steps.proxy_settings import CheckProxySettings
 from overweave.projects.steps.records import RecordPlacement
-from overweave.projects.steps.services import AwaitServices, RevisitServices, ServiceStep, StartServices
-from overweave.remote.steps import InstallUnit, Plan, ProvideImage, RecordBefore, RunContainer, Step
+from overweave.projects.steps.services import (
+    AwaitServices,
+    RevisitServices,
+    ServiceStep,
+    StartServices,
+    StopForMove,
+)
+from overweave.remote.steps import (
+    CreateNetwork,
+    InstallUnit,
+    Plan,
+    ProvideImage,
+    RecordBefore,
+    RunContainer,
+    Step,
+)
+from overweave.remote.steps.endpoints import DetachContainer, ReattachContainer
+from overweave.remote.steps.moved_containers import StartMovedContainers
 
-from .plan_text import describe_size, mask_host, render_applied_plan, render_plan, render_plan_effects
-from .terminal import HangingLine, is_brief, limit_width
-from .truncation import format_host_ranges
+from .plan_text import describe_size, mask_host, render_plan, render_plan_effects
+from .terminal import HangingLine, limit_width, summarize, wants_summaries
+from .truncation import MAX_CONTAINERS_LENGTH, format_host_ranges, render_omitted_count
 
 ROUTINE_STEPS = (
     RecordBefore,
@@ -44,6 +63,21 @@ ROUTINE_STEPS = (
     RevisitServices,
 )
 """The checks, waits and records that follow from the other steps. Only --verbose lists them."""
+IMPLIED_STEPS = (
+    *IMAGE_STEPS,
+    CheckProxySettings,
+    CopyFiles,
+    DetachContainer,
+    LeaveData,
+    MarkHost,
+    ReattachContainer,
+    StartMovedContainers,
+    StartServices,
+    StopForMove,
+)
+"""A summary leaves these out, since its other lines say which services stop, move and start."""
+MAX_SUMMARY_ROWS = 8
+"""Rows that remove something are shown in any case."""
 MAX_STOPPED_LENGTH = 1200
 """Of the list of containers that stop. The rows name all their services."""
 MAX_LABEL_WIDTH = 24
@@ -52,13 +86,15 @@ NOUNS = ("image", "volume", "container", "network")
 
 
 class _Row(NamedTuple):
-    """Steps of one ``kind``. ``words`` has the alternatives for each word of their texts."""
+    """Steps of one ``kind``. ``words`` has the alternatives for each word of their texts. A row ``is_own`` if
+    its steps add what only Overweave uses."""
 
-    kind: type
+    kind: type[Step]
     hosts: frozenset[str]
     words: tuple[tuple[str, ...], ...]
     why: str
     is_disturbing: bool
+    is_own: bool = False
 
     @property
     def text(self) -> str:
@@ -84,16 +120,52 @@ def render_change_plan(plan: Plan, hosts: Sequence[str]) -> RenderableType:
 
 
 def render_applied_change(plan: Plan, hosts: Sequence[str]) -> RenderableType:
-    """Render a plan that is about to run. A terminal gets only its size, and what it stops or removes."""
-    return render_applied_plan(plan, hosts) if is_brief(sys.stdout) else render_change_plan(plan, hosts)
+    """Render a plan that is about to run. With a summary, the run's log gets every step."""
+    if not (plan and wants_summaries()):
+        return render_change_plan(plan, hosts)
+    return summarize(render_plan(plan, hosts), render_main_steps(plan, hosts))
 
 
-def _render_rows(rows: Sequence[_Row], hosts: Sequence[str]) -> Iterator[RenderableType]:
+def render_main_steps(plan: Plan, hosts: Sequence[str]) -> RenderableType:
+    """Render a plan's size, all that it stops or removes, and what else it does to hosts and data."""
+    rows = [*dict.fromkeys(_list_main_rows(plan))]
+    excess = [row for row in rows if not row.kind.destructive][MAX_SUMMARY_ROWS:]
+    heading = Text.assemble(
+        (f"plan: {describe_size(plan)}", "bold"), (" (--verbose lists each)" if plan.steps[1:] else "", "dim")
+    )
+    effects = render_plan_effects(plan, brief=True, max_stopped_length=MAX_CONTAINERS_LENGTH)
+    return limit_width(
+        Group(
+            heading,
+            *_render_rows([row for row in rows if row not in excess], hosts, indent=2),
+            *render_omitted_count(len(excess), "kinds of steps"),
+            *(HangingLine(line, 6) for line in effects),
+        )
+    )
+
+
+def _list_main_rows(plan: Plan) -> Iterator[_Row]:
+    """Yield the rows of a summary. The new networks share one, which stands in the place of the last."""
+    rows = [row for row in _list_rows(plan) if not (row.is_own or issubclass(row.kind, IMPLIED_STEPS))]
+    creations = [row for row in rows if issubclass(row.kind, CreateNetwork)]
+    for row in rows:
+        if row not in creations:
+            yield row
+        elif row is creations[-1]:
+            names = [*dict.fromkeys(step.name for step in plan.steps if isinstance(step, CreateNetwork))]
+            text = f"create the network{'s' if names[1:] else ''} {join_first_items(names, 4)}"
+            hosts = frozenset(host for creation in creations for host in creation.hosts)
+            yield row._replace(hosts=hosts, words=((text,),), why="")
+
+
+def _render_rows(rows: Sequence[_Row], hosts: Sequence[str], indent: int = 0) -> Iterator[RenderableType]:
     labels = [_name_hosts(row, hosts) for row in rows]
     width = max((len(label) for label in labels if len(label) <= MAX_LABEL_WIDTH), default=0)
     for label, row in zip(labels, rows, strict=True):
-        line = Text.assemble((label.ljust(width), "bold"), "  ", (row.text, "yellow" * row.is_disturbing))
-        yield HangingLine(line, width + 4)
+        line = Text.assemble(
+            " " * indent, (label.ljust(width), "bold"), "  ", (row.text, "yellow" * row.is_disturbing)
+        )
+        yield HangingLine(line, indent + width + 4)
 
 
 def _name_hosts(row: _Row, hosts: Sequence[str]) -> str:
@@ -137,7 +209,8 @@ def _name_own_part(step: Step) -> str:
 
 def _make_own_parts_row(steps: Sequence[Step]) -> _Row:
     text = f"set up {', '.join(dict.fromkeys(map(_name_own_part, steps)))}"
-    return _Row(InstallUnit, frozenset(step.host for step in steps), ((text,),), "", is_disturbing=False)
+    hosts = frozenset(step.host for step in steps)
+    return _Row(InstallUnit, hosts, ((text,),), "", is_disturbing=False, is_own=True)
 
 
 def _is_disturbing(step: Step) -> bool:

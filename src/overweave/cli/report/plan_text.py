@@ -19,7 +19,7 @@ from overweave.remote.steps.endpoints import DetachContainer
 from overweave.remote.steps.packages import list_docker_install_hosts
 
 from . import access, cuts
-from .terminal import apply_hanging_indent, summarize
+from .terminal import apply_hanging_indent, summarize, wants_summaries
 from .truncation import (
     MAX_CONTAINERS_LENGTH,
     format_host_names,
@@ -62,7 +62,7 @@ def describe_size(plan: Plan) -> str:
 
 
 def render_applied_plan(result: Plan, order: Sequence[str]) -> RenderableType:
-    """Render a plan that is about to run. A terminal gets its size, and all that it stops or removes."""
+    """Render a plan that is about to run. Its summary has its size, and all that it stops or removes."""
     if not result:
         return render_plan(result, order)
     harms = group_by_key(
@@ -124,10 +124,9 @@ def render_plan_effects(result: Plan, *, brief: bool = False, max_stopped_length
             else join_truncated([*map(" on ".join, stopped)])
         ),
     }
-    if brief and not engines and not stopped:
-        restarts = {"engines and containers that restart or stop": ""}
     for label, names in restarts.items():
-        yield Text(f"{label}: {names or 'none'}", style="yellow" if names else "")
+        if names or not wants_summaries():
+            yield Text(f"{label}: {names or 'none'}", style="yellow" if names else "")
     if moving := [moved for moved in _list_moved_running(result) if moved not in stopped]:
         yield Text(f"{MOVED_RUNNING}: {summarize_containers(moving)}")
     yield from (Text(f"warning: {warning}", style="yellow") for warning in _list_move_warnings(result))

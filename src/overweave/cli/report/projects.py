@@ -26,7 +26,7 @@ from .truncation import MAX_HOSTS_LENGTH, format_host_names, summarize_hosts
 if TYPE_CHECKING:
     from overweave.projects.planning.model import ProjectPlan
 
-MAX_PLACEMENT_LINES, MAX_NOTE_LENGTH, MAX_SERVICE_NAMES, MAX_REMEDIES = 6, 600, 12, 3
+MAX_PLACES, MAX_NOTE_LENGTH, MAX_SERVICE_NAMES, MAX_REMEDIES = 6, 600, 12, 3
 
 
 def render_placements(projects: Sequence[ProjectPlan]) -> Iterator[RenderableType]:
@@ -54,8 +54,8 @@ def _render_empty_hosts(projects: Sequence[ProjectPlan]) -> Iterator[RenderableT
 
 
 def summarize_placements(projects: Sequence[ProjectPlan]) -> RenderableType:
-    """Render where the services run. A terminal gets a line for each host of a single project, or for each
-    of several projects, unless `--spread` has chosen the hosts."""
+    """Render where the services run. The summary has a line for each project,
+    unless `--spread` has chosen the hosts."""
     if any(project.is_spread for project in projects):
         return Group(*render_placements(projects))
     lines: list[RenderableType] = []
@@ -63,15 +63,14 @@ def summarize_placements(projects: Sequence[ProjectPlan]) -> RenderableType:
         by_hosts = group_by_key(
             (hosts, _count_replicas(project, name)) for name, hosts in project.hosts.items()
         )
-        if projects[1:] or len(by_hosts) > MAX_PLACEMENT_LINES:
+        if projects[1:] or len(by_hosts) > MAX_PLACES:
             hosts = tuple(dict.fromkeys(h for place in project.places.values() for h in place.hosts))
             by_hosts = {hosts: [format_count(len(project.places), "service")]}
-        lines += [
-            Text(
-                f"{project.name}: {join_first_items(names, 5)} on {summarize_hosts(hosts, MAX_HOSTS_LENGTH)}"
-            )
+        places = (
+            f"{join_first_items(names, 5)} on {summarize_hosts(hosts, MAX_HOSTS_LENGTH)}"
             for hosts, names in by_hosts.items()
-        ]
+        )
+        lines.append(_render_list(f"{project.name}: {'; '.join(places)}"))
         lines += _render_notes(project)
     return summarize(Group(*render_placements(projects)), Group(*lines, *_render_empty_hosts(projects)))
 
@@ -86,7 +85,8 @@ def _render_list(line: str, style: str = "") -> RenderableType:
 
 
 def _render_notes(project: ProjectPlan, *, explains: bool = False) -> list[RenderableType]:
-    """Render the warnings, and what changes. With ``explains``, also why services that run start anew."""
+    """Render the warnings, and what changes. With ``explains``, also why services that run start anew, and
+    how they could start first."""
     lines: list[RenderableType] = [
         Text(f"warning: {to_safe_line(note, MAX_NOTE_LENGTH)}", style="yellow") for note in project.notes
     ]
@@ -104,13 +104,15 @@ def _render_notes(project: ProjectPlan, *, explains: bool = False) -> list[Rende
         files = ", ".join(project.attachments)
         lines.append(_render_list(f"secrets and configs that change in {project.name}: {files}"))
     if project.changes and any(state.containers for state in project.states.values()):
-        lines += render_outcomes({project.name: project.outcomes}, "to be ")
+        if explains or project.outcomes.keys() - {UNCHANGED}:
+            lines += render_outcomes({project.name: project.outcomes}, "to be ")
         lines += _render_reasons(project) if explains else ()
     if project.changes or explains:
         lines += _render_sets(project)
         lines += _render_detours(project)
     lines += _render_adoption(project)
     lines += _render_strategies(project)
+    lines += _render_remedies(project, MAX_REMEDIES if explains else 0)
     if moved := project.images.moved_tags:
         by_hosts = group_by_key((tuple(hosts), image) for image, hosts in moved.items())
         tags = (
@@ -175,17 +177,16 @@ def _render_strategies(project: ProjectPlan) -> Iterator[RenderableType]:
         parts = (_describe_group(names, why) for why, names in group_by_key(pairs).items())
         yield _render_list(f"{heading}: {', '.join(parts)}")
     yield from render_outlook(project.holds)
-    yield from _render_remedies(project)
 
 
-def _render_remedies(project: ProjectPlan) -> Iterator[RenderableType]:
-    """Yield the edits that let services start first. Those whose callers all wait have less need of them."""
+def _render_remedies(project: ProjectPlan, limit: int) -> Iterator[RenderableType]:
+    """Yield some edits that let services start first. Those whose callers all wait have less need of them."""
     is_verbose = VERBOSITY.get() is Verbosity.VERBOSE
     remedies = {name: found.remedy for name, found in project.strategies.items() if found.remedy}
     urgent = group_by_key(
         (own, n) for n, own in remedies.items() if is_verbose or not project.holds.covers(n)
     )
-    shown = dict([*urgent.items()][: None if is_verbose else MAX_REMEDIES])
+    shown = dict([*urgent.items()][: None if is_verbose else limit])
     for remedy, names in shown.items():
         yield _render_list(f"to start {join_first_items(names, 5)} first: {remedy}", "dim")
     if others := [name for name, remedy in remedies.items() if name not in shown.get(remedy, ())]:

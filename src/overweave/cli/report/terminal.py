@@ -28,6 +28,8 @@ HANGING_INDENT = 6
 """By how many columns the rest of a wrapped line is indented. Lines below it that belong to it are indented
 less."""
 MAX_WIDTH = 120
+STEPS_VARIABLE = "OVERWEAVE_PROGRESS"
+"""With the value ``steps``, a pipe gets every message when it comes, and whole plans and verdicts."""
 
 LOG_DETAILS: ContextVar[Progress] = ContextVar("details", default=lambda host, what: None)
 """Receives what a summary leaves out."""
@@ -78,9 +80,15 @@ def is_brief(stream: TextIO) -> bool:
     return stream.isatty() and os.environ.get("TERM") != "dumb" and VERBOSITY.get() is not Verbosity.VERBOSE
 
 
+def wants_summaries() -> bool:
+    """Return whether plans and verdicts leave their bookkeeping out."""
+    wants_all = VERBOSITY.get() is Verbosity.VERBOSE or os.environ.get(STEPS_VARIABLE) == "steps"
+    return is_brief(sys.stdout) or not wants_all
+
+
 def summarize(whole: RenderableType, summary: RenderableType) -> RenderableType:
-    """Return the summary for a terminal, and write the whole to the run's log; else return the whole."""
-    if not is_brief(sys.stdout):
+    """Return the summary, and write the whole to the run's log, unless the user has asked for the whole."""
+    if not wants_summaries():
         return whole
     text = io.StringIO()
     SafeConsole(file=text, width=200, force_terminal=False).print(whole)

@@ -8,8 +8,9 @@ import pytest
 
 from overweave.cli.execution import progress as progress_module
 from overweave.cli.execution.options import VERBOSITY, Verbosity
-from overweave.cli.execution.progress import STEPS_VARIABLE, Progress
+from overweave.cli.execution.progress import Progress
 from overweave.cli.execution.session import prompt_yes_no
+from overweave.cli.report.terminal import STEPS_VARIABLE
 from overweave.core.errors import Refused
 from overweave.core.protocols import Activity, StepStart, Wait
 

@@ -10,7 +10,7 @@ from rich.text import Text
 from overweave.agent.model.records import ACCEPTED, FAILED, PASSED
 from overweave.checks.check.verdict import CheckVerdict
 from overweave.cli.report import findings_text
-from overweave.cli.report.terminal import HangingLine, width
+from overweave.cli.report.terminal import HangingLine, summarize, width
 from overweave.cli.report.truncation import render_omitted_count
 
 from . import check_entries, check_reach
@@ -21,8 +21,34 @@ MAX_FAILURES = 10
 def render_verdict(result: CheckVerdict) -> RenderableType:
     """Render a check: failed probes, findings that may explain them, the policy's matrix, the counts and the
     verdict."""
+    details = _render_details(result)
+    matrix = [*check_reach.render_reach_matrix(result.reach, width()), Text()] if result.reach else []
+    return Group(
+        *details,
+        *([Text()] if details else []),
+        *matrix,
+        *_render_probe_counts(result),
+        _render_summary(result),
+    )
+
+
+def summarize_verdict(result: CheckVerdict) -> RenderableType:
+    """Render the check that ends a change. The summary of a healthy one has its findings and the verdict."""
+    whole = render_verdict(result)
+    return (
+        summarize(whole, Group(*_render_details(result), _render_summary(result)))
+        if result.healthy
+        else whole
+    )
+
+
+def _render_summary(result: CheckVerdict) -> RenderableType:
+    return HangingLine(Text(result.summary, style="bold green" if result.healthy else "bold red"), 2)
+
+
+def _render_details(result: CheckVerdict) -> list[RenderableType]:
     failed, omitted_count = check_entries.list_failure_entries(result, MAX_FAILURES)
-    details = [
+    return [
         *(line for entry in failed for line in _render_entry(entry)),
         *render_omitted_count(omitted_count, "failures"),
         *findings_text.render_findings(result.findings),
@@ -32,15 +58,6 @@ def render_verdict(result: CheckVerdict) -> RenderableType:
             for line in _render_entry(check_entries.make_accepted_entry(accepted))
         ),
     ]
-    summary = Text(result.summary, style="bold green" if result.healthy else "bold red")
-    matrix = [*check_reach.render_reach_matrix(result.reach, width()), Text()] if result.reach else []
-    return Group(
-        *details,
-        *([Text()] if details else []),
-        *matrix,
-        *_render_probe_counts(result),
-        HangingLine(summary, 2),
-    )
 
 
 def _render_entry(entry: check_entries.CheckEntry) -> Iterator[RenderableType]:

@@ -58,7 +58,7 @@ def render_short_proofs(proofs: Mapping[str, Matrix]) -> Iterator[Text]:
 
 
 def summarize_proofs(proofs: Mapping[str, Matrix]) -> RenderableType:
-    """Render a line for each further network. On a terminal, the green ones share a line."""
+    """Render a line for each further network. In the summary, the green ones share a line."""
     green = [name for name, matrix in proofs.items() if matrix.green]
     others = render_short_proofs({name: matrix for name, matrix in proofs.items() if not matrix.green})
     shared = [Text(f"all directed pairs green on {join_first_items(green, 3)}")] if green else []

@@ -31,13 +31,13 @@ from overweave.agent.monitor import state
 from overweave.checks.proof.matrix import EncryptionTraffic, IsolationResult
 from overweave.cli.report.check import check_junit, check_metrics, check_page, check_text
 from overweave.cli.report.proof import prometheus
-from overweave.cli.report.terminal import SafeConsole
-from overweave.core.findings import error
+from overweave.cli.report.terminal import STEPS_VARIABLE, SafeConsole
+from overweave.core.findings import error, warning
 
 
-def render_verdict_text(verdict):
+def render_verdict_text(verdict, render=check_text.render_verdict):
     file = io.StringIO()
-    SafeConsole(file=file, width=10_000).print(check_text.render_verdict(verdict))
+    SafeConsole(file=file, width=10_000).print(render(verdict))
     return file.getvalue()
 
 
@@ -241,3 +241,14 @@ def test_metrics_keep_rare_failure_when_another_failure_has_many_failed_probes()
         replace(make_broken_verdict(), failures=(replace(failure, results=many), last))
     )
     assert "db" in [labels["container"] for labels, _ in found["probe_failed"]]
+
+
+def test_summary_leaves_out_only_the_counts_of_a_healthy_check(monkeypatch):
+    monkeypatch.delenv(STEPS_VARIABLE)
+    healthy = make_healthy_verdict(findings=(warning("disk", "the disk is nearly full"),))
+    assert render_verdict_text(healthy, check_text.summarize_verdict).splitlines() == [
+        "WARNING all hosts: the disk is nearly full",
+        healthy.summary,
+    ]
+    broken = make_broken_verdict()
+    assert render_verdict_text(broken, check_text.summarize_verdict) == render_verdict_text(broken)
