@@ -68,16 +68,18 @@ def reboot_host(
     with start_run(c, make_runbook_options(c.task_name, inventory, yes, risk_quorum=risk_quorum)) as run:
         reboot = Reboot(name, partial(survey_answering_projects, run.session))
         outcome = perform_operation(run, reboot, partial(summarize_proposal, run))
-    Progress()(name, Wait("waiting until it has rebooted"))
-    wait_until(
-        lambda: _ask_host(c, inventory, name, "sh", "-c", f"[ ! -e {REBOOT_MARK} ] && docker version"),
-        what="the host is not back",
-        seconds=seconds,
-        clock=SystemClock(CancelFlag()),
-        host=name,
-        hint="look at its console; when it is back, go on with the next step",
-        interval=2,
-    )
+    progress = Progress()
+    with progress.follow_change():
+        progress(name, Wait("waiting until it has rebooted"))
+        wait_until(
+            lambda: _ask_host(c, inventory, name, "sh", "-c", f"[ ! -e {REBOOT_MARK} ] && docker version"),
+            what="the host is not back",
+            seconds=seconds,
+            clock=SystemClock(CancelFlag()),
+            host=name,
+            hint="look at its console; when it is back, go on with the next step",
+            interval=2,
+        )
     with start_run(c, replace(HOSTS, inventory=inventory)) as run:
         await_engines(run.session, REJOIN_SECONDS)
     return outcome.proposal.details if outcome else ()

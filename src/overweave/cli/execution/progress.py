@@ -58,6 +58,8 @@ class Progress:
         self._last_message, self._same_hosts = "", list[str]()
         self._warnings: set[tuple[str, str]] = set()
         self._held_warnings: dict[str, list[str]] | None = None
+        self._notes: set[tuple[str, str]] = set()
+        self._notes_before_question: set[tuple[str, str]] = set()
         self._last_waits: dict[str, str] = {}
         self._announced_steps: set[tuple[str, str]] = set()
         self._last_line, self._last_printed = ("", ""), 0.0
@@ -105,10 +107,15 @@ class Progress:
             _FOLLOWING.reset(token)
             # A terminal that has hung up must not hide the run's own error.
             with contextlib.suppress(OSError):
-                self.conclude()
-            self._held_warnings = None
+                self._conclude()
+            self._held_warnings, self._notes_before_question = None, set()
 
-    def conclude(self) -> None:
+    def pause_for_question(self) -> None:
+        """Print the warnings so far, and remember what the user has read."""
+        self._conclude()
+        self._notes_before_question = {*self._notes}
+
+    def _conclude(self) -> None:
         """End all activities, and print the warnings so far, each once with all its hosts."""
         with self._lock:
             self._activities.clear()
@@ -149,10 +156,15 @@ class Progress:
                 self._announce_activity(host, message)
         elif self._held_warnings is not None and message.startswith("warning"):
             self._held_warnings.setdefault(message, []).append(host)
-        elif self._status:
-            self._print_on_terminal(self._status, host, message)
+        elif (host, message) in self._notes_before_question:
+            # After a yes, the run plans again.
+            self._notes_before_question.remove((host, message))
         else:
-            self._print_line(host, message)
+            self._notes.add((host, message))
+            if self._status:
+                self._print_on_terminal(self._status, host, message)
+            else:
+                self._print_line(host, message)
 
     def _announce_activity(self, host: str, activity: Activity) -> None:
         """Print an activity into a pipe if it starts a wait or an announced step, or ends a long silence."""
@@ -233,7 +245,7 @@ class Progress:
 def prepare_question() -> None:
     """Print the warnings that a changing run has held back: the user's answer may depend on them."""
     if progress := _FOLLOWING.get():
-        progress.conclude()
+        progress.pause_for_question()
 
 
 def _name_hosts(hosts: Sequence[str]) -> str:

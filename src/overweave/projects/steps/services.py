@@ -113,11 +113,14 @@ class StartServices(ServiceStep):
     lookout: Lookout = field(repr=False, compare=False)
     spared: Collection[str] = ()
     standby: StandbyJudge | None = field(default=None, repr=False, compare=False)
-    is_announced = True
 
     @property
     def restarts(self) -> tuple[str, ...]:
         return tuple(name for name in self.running if name not in self.spared)
+
+    @property
+    def is_announced(self) -> bool:
+        return not self.running or bool(self.restarts)
 
     def __str__(self) -> str:
         if self.running and not self.restarts:

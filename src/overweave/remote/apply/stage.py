@@ -70,11 +70,7 @@ def run_stage(stage: Stage, context: StepContext, done: Done) -> None:
 
 def _add_announced_hosts(stage: Stage, progress: Progress) -> Progress:
     """Return a callback that adds to the start of an announced step all hosts that have it in this stage."""
-    hosts = group_by_key(
-        (str(step), step.host)
-        for step in stage.steps
-        if step.is_announced or step.destructive or step.restarts
-    )
+    hosts = group_by_key((str(step), step.host) for step in stage.steps if step.is_announced)
 
     def report(host: str, message: str) -> None:
         if isinstance(message, StepStart) and host in hosts.get(message.step, ()):

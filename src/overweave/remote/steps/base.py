@@ -24,8 +24,6 @@ class BaseStep(ABC):
     - ``destructive``: whether the step loses data or state.
     - ``stops_user_containers``: whether `restarts` are the user's containers, which needs consent.
     - ``starts_containers``: whether the step needs an engine that can write to its data root.
-    - ``is_announced``: whether a pipe gets a line at its start, because it may take long or is what the user
-      asked for. A step that is destructive or restarts something always gets one.
     - ``affects``: the fields of `HostFacts` that the step can change, besides the engine, its unit and the
       interfaces; None for all. Subclasses don't inherit it.
     """
@@ -35,7 +33,6 @@ class BaseStep(ABC):
     destructive: ClassVar[bool] = False
     stops_user_containers: ClassVar[bool] = False
     starts_containers: ClassVar[bool] = False
-    is_announced: ClassVar[bool] = False
     affects: ClassVar[tuple[str, ...] | None] = None
 
     @abstractmethod
@@ -46,6 +43,11 @@ class BaseStep(ABC):
     def restarts(self) -> tuple[str, ...]:
         """The names of what the step takes down for a moment, such as the engine or containers."""
         return ()
+
+    @property
+    def is_announced(self) -> bool:
+        """Whether a pipe gets a line at the step's start, because it disturbs something or may take long."""
+        return self.destructive or bool(self.restarts)
 
     @property
     def endangers(self) -> tuple[str, ...]:

@@ -76,11 +76,13 @@ def test_warnings_stand_once_at_the_end_also_of_a_run_that_fails(read_lines):
     assert read_lines() == ["web1 roll back the changes", "web1, web2 warning: its clock is late"]
 
 
-def test_warnings_stand_before_a_question_and_not_again(read_lines, monkeypatch):
+def test_warnings_and_notes_stand_before_a_question_and_not_again(read_lines, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
     progress = Progress()
     with progress.follow_change():
         progress("", "warning: the disk is full")
+        progress("", "traffic is not encrypted")
         assert prompt_yes_no("Go on?")
+        progress("", "traffic is not encrypted")
         progress("", "warning: the disk is full")
-    assert read_lines() == ["warning: the disk is full", "Go on? [y/N]"]
+    assert read_lines() == ["traffic is not encrypted", "warning: the disk is full", "Go on? [y/N]"]
