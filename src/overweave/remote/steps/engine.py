@@ -167,6 +167,10 @@ class ProvideImage(HostStep):
         return Remedy(Phase.IMAGES, (self.host, self.image))
 
     @property
+    def is_announced(self) -> bool:
+        return self.pulls or self.archive is not None
+
+    @property
     def pulls(self) -> bool:
         """Whether the image is pulled from a registry, instead of uploaded or built on the host."""
         return self.archive is None and self.image != OWN_IMAGE
