@@ -16,7 +16,7 @@ LAUNCHERS = {"started": subprocess.Popen, "forked": Preloaded}
 
 @pytest.fixture
 def variables(tmp_path):
-    return {"PATH": os.environ["PATH"], "HOME": str(tmp_path)}
+    return {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "OVERWEAVE_PROGRESS": "steps"}
 
 
 @pytest.fixture
