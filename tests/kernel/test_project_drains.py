@@ -1,6 +1,7 @@
 """A drain harms nothing unasked."""
 
 import json
+import re
 
 import pytest
 from tests.kernel.project_fleet import tool
@@ -159,6 +160,34 @@ def test_target_that_lacks_a_mounted_path_is_refused(shop, preparation):
     shop.b.do("mkdir -p /mnt/certs; touch /mnt/certs/key")
     shop.type("drain c --to b")
     assert list_running(shop) == {"proxy": "b"}
+
+
+def test_plan_says_who_has_chosen_a_host(shop):
+    def explain(command):
+        return {name: place.why for name, place in shop.type(command).planned.projects[0].places.items()}
+
+    start_project(shop, "shop", {"web": {"image": "web"}, "api": {"image": "web"}})
+    assert explain("drain c --place=api=b") == {
+        "web": "the drain of c takes it there",
+        "api": "you placed it there",
+    }
+    assert {*explain("drain c --undo").values()} == {"it ran there before the drain"}
+
+
+def test_name_that_another_project_has_on_the_target_is_refused_with_the_options_of_a_drain(shop):
+    services = {"web": {"image": "web", "container_name": "site"}}
+    start_project(shop, "staging", services)
+    shop.type("up --project staging --place=web=b")
+    start_project(shop, "shop", services)
+    with pytest.raises(Refused) as raised:
+        shop.type("drain c --to b")
+    assert "web of shop can't get the name site: the container site of the project staging" in str(
+        raised.value
+    )
+    assert re.findall("`(.*?)`", raised.value.hint) == ["--to HOST", "--stay shop/web"]
+    shop.type("drain c --to b --stay shop/web", dry_run=True)
+    shop.type("drain c --to a")
+    assert [container.is_running for container in shop.a.engine.containers] == [True]
 
 
 def test_stopped_service_stays_stopped_there_and_back_and_keeps_its_data(shop):

@@ -14,6 +14,7 @@ from overweave.projects.data.memory import Places, find_unused_copies, recall_pl
 from overweave.projects.reading.model import Bundle
 from overweave.projects.survey.facts import States, find_placement
 
+PLACED = "you placed it there"
 NEW = "it is new, and that is the first host"
 TIED = "it is tied to"
 Wishes = Mapping[str, Sequence[str]]
@@ -92,7 +93,7 @@ def place_services(
         needed = [*wishes.get(name, ()), *([] if may_leave else recorded.get(name, ()))]
         _require_named_hosts(name, needed, [*states, *away], choices)
         claims = {
-            "you placed it there": wishes.get(name, ()),
+            PLACED: wishes.get(name, ()),
             "it was placed there before": recorded.get(name, ()),
             "it runs there": [host for host, state in states.items() if state.runs(name)],
             "its containers are there": [h for h, state in states.items() if state.list_containers(name)],
@@ -117,6 +118,14 @@ def place_services(
         if service.has_fixed_address and places[name].hosts[1:]:
             raise Refused(f"service {name} has a fixed address", hint="place it on one host")
     return {name: places[name] for wave in bundle.waves for name in wave}
+
+
+def explain_choices(places: Mapping[str, Place], typed: Collection[str], why: str) -> dict[str, Place]:
+    """Give this reason for the hosts that a task has wished for, unless the user has ``typed`` them."""
+    return {
+        name: place._replace(why=why) if place.why == PLACED and name not in typed else place
+        for name, place in places.items()
+    }
 
 
 def place_one_off(

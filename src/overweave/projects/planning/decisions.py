@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import field
 from functools import partial
 
+from overweave.agent.model.releases import DRAIN, UNDRAIN
 from overweave.core.compose import ListedMembers
 from overweave.core.errors import collect_refusals, raise_refusals
 from overweave.core.frozen import frozen
@@ -22,6 +23,7 @@ from overweave.projects.hosts.members import Sets, choose_listed, find_sets
 from overweave.projects.hosts.placement import (
     Place,
     drop_drained,
+    explain_choices,
     place_one_off,
     place_services,
     require_undrained,
@@ -35,6 +37,8 @@ from overweave.projects.reading.model import Build, Bundle
 from overweave.projects.survey.facts import States, find_placement
 
 from .intent import Intent
+
+CHOICE_REASONS = {DRAIN: "the drain of {host} takes it there", UNDRAIN: "it ran there before the drain"}
 
 
 @frozen
@@ -100,6 +104,8 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
     versions = intent.target.versions if intent.target else {}
     former = {name: version["hosts"] for name, version in versions.items()}
     places = place_services(bundle, states, wishes, intent.choices, drained, intent.away, former)
+    if reason := CHOICE_REASONS.get(intent.cause.kind):
+        places = explain_choices(places, intent.typed, reason.format(host=intent.cause.host))
     listed_members = choose_listed(bundle, states, intent.members, intent.choices.members)
     divided = {*find_placement(states)["divided"]}
     find_kept = partial(

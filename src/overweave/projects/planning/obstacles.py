@@ -103,7 +103,8 @@ def find_double_claims(claims: Iterable[Claim]) -> Iterator[Refused]:
 
 class ObstacleFinder:
     """Checks the services that are ``starting``. The containers of those that are ``leaving`` are removed
-    first, and the ``neighbours`` are the run's other projects, whose ports `find_double_claims` compares."""
+    first, and the ``neighbours`` are the run's other projects, whose ports `find_double_claims` compares.
+    The run may be a drain, which has remedies of its own."""
 
     def __init__(
         self,
@@ -112,7 +113,10 @@ class ObstacleFinder:
         starting: Collection[Pair],
         leaving: Collection[Pair],
         neighbours: Collection[str],
+        *,
+        is_drain: bool = False,
     ) -> None:
+        self._is_drain = is_drain
         self._bundle, self._states, self._leaving, self._neighbours = bundle, states, leaving, neighbours
         self._starting = [(host, name) for host, name in starting if bundle.services[name].replicas]
 
@@ -128,10 +132,10 @@ class ObstacleFinder:
             holder = state.name_holders.get(service.container_name)
             if holder and self._stays(host, name, holder):
                 yield Refused(
-                    f"service {name} can't get the name {service.container_name}: {holder.description} "
-                    f"has it",
+                    f"service {name} of {self._bundle.name} can't get the name {service.container_name}: "
+                    f"{self._describe_holder(holder)} has it",
                     host=host,
-                    hint=self._advise(holder, "change the `container_name`"),
+                    hint=self._advise(name, holder, "change the `container_name`"),
                 )
             lacks += ((lack, (host, name)) for lack in self._list_lacks(host, name, filled))
             lacks += ((lack, (host, name)) for lack in self._list_empty_mounts(host, name, arriving))
@@ -217,12 +221,19 @@ class ObstacleFinder:
         }
         for holder, port in holders.items():
             yield Refused(
-                f"service {name} can't get {port} here: {to_safe_line(holder.description)} has it",
+                f"service {name} can't get {port} here: {self._describe_holder(holder)} has it",
                 host=host,
-                hint=self._advise(holder, "publish another port"),
+                hint=self._advise(name, holder, "publish another port"),
             )
 
-    def _advise(self, holder: Holder, change: str) -> str:
+    def _describe_holder(self, holder: Holder) -> str:
+        is_foreign = holder.project not in ("", self._bundle.name)
+        return to_safe_line(holder.description + f" of the project {holder.project}" * is_foreign)
+
+    def _advise(self, name: str, holder: Holder, change: str) -> str:
+        if self._is_drain:
+            service = quote(f"{self._bundle.name}/{name}")
+            return f"`--to HOST` takes another host, and `--stay {service}` leaves the service where it is"
         is_orphan = holder.project == self._bundle.name and holder.service not in self._bundle.services
         return "--remove-orphans removes that" if is_orphan else f"{change}, or place the service elsewhere"
 

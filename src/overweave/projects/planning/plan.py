@@ -8,6 +8,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.placement import Deployment, Placement
+from overweave.agent.model.releases import DRAIN
 from overweave.core.errors import Refused, collect_refusals, raise_refusals
 from overweave.core.grouping import group_by_key
 from overweave.projects.addresses.holding import HoldOrder
@@ -388,7 +389,14 @@ class _ProjectPlanner:
         decided, why = self.decided, "another service gets its port"
         leaving = decided.removed | {(step.host, name) for step in removals for name in step.services}
         starting = [*((host, name) for name, host in self._starts), *self._finder.list_created()]
-        finder = ObstacleFinder(decided.bundle, decided.states, starting, leaving, decided.around.neighbours)
+        finder = ObstacleFinder(
+            decided.bundle,
+            decided.states,
+            starting,
+            leaving,
+            decided.around.neighbours,
+            is_drain=decided.intent.cause.kind == DRAIN,
+        )
         refusals: list[Refused] = []
         with collect_refusals(refusals):
             decided.images.require_images({name for _, name in starting})
