@@ -8,13 +8,17 @@ import re
 import pytest
 import yaml
 from benchmarks.stock_image import STOCK
+from tests.lab import variety
 from tests.lab.blog import NGINX_SETTINGS, VARIABLES, StandInBlog
 from tests.lab.differential import clients
 from tests.lab.marks import CURRENT
 from tests.lab.projects import SERVER, Project, create_project_bed
 from tests.lab.test_addresses import PROXY, Site
+from tests.lab.test_profiles import create_profile_bed
 from tests.lab.test_up import load_clients
 from tests.large_project import PLACES, STORES, describe_files, require_two_screens
+
+from overweave.lab.image import find_cached_image
 
 pytestmark = pytest.mark.lab
 
@@ -131,6 +135,22 @@ def test_adoption_ends_as_it_was_planned(hosts):
     assert "site: to be adopted: app" in preview(site)
     with site.expect_restarts():
         assert json.loads(site.up("--json").ok().out)["outcomes"] == {"site": {"adopted": ["app"]}}
+
+
+def test_adoption_promises_no_update_without_downtime_before_a_host_has_docker(tmp_path):
+    with create_profile_bed("ubuntu,ubuntu+fresh", tmp_path, hosts=2) as bed:
+        variety.name_by_address(bed)
+        ((image, archive),) = find_cached_image(CURRENT).archives.items()
+        assert bed.hosts[0].run(("docker", "load"), stdin=archive.read_bytes()).ok
+        site, compose = Project(bed, "site", "ops"), CHECKED_APP.replace(clients.IMAGE, image)
+        site.folder.mkdir()
+        (site.folder / "compose.yaml").write_text(compose)
+        bed.machine("cp", "-r", str(site.folder), f"/proc/{bed.hosts[0].pid}/root/mnt/")
+        site.on(1, "cd /mnt/site; docker compose up -d --wait")
+        (site.folder / "compose.yaml").write_text(compose.replace('"1"', '"2"'))
+        said = preview(site, "--install-docker", "--open-firewall")
+        assert "down for a moment: app (its network changes)" in said
+        assert "without downtime" not in said
 
 
 def test_replicas_keep_their_range_of_ports_and_a_hosts_proxy_is_named(hosts):

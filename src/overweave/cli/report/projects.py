@@ -107,10 +107,10 @@ def _render_notes(project: ProjectPlan, *, explains: bool = False) -> list[Rende
         if explains or project.outcomes.keys() - {UNCHANGED}:
             lines += render_outcomes({project.name: project.outcomes}, "to be ")
         lines += _render_reasons(project) if explains else ()
+    lines += _render_adoption(project)
     if project.changes or explains:
         lines += _render_sets(project)
         lines += _render_detours(project)
-    lines += _render_adoption(project)
     lines += _render_strategies(project)
     lines += _render_remedies(project, MAX_REMEDIES if explains else 0)
     if moved := project.images.moved_tags:

@@ -11,6 +11,7 @@ from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.reading.model import Obstacle
 from overweave.remote.steps import CreateNetwork, Plan
 from overweave.remote.steps.endpoints import DetachContainer
+from overweave.remote.steps.packages import list_docker_install_hosts
 
 from .plan import ChangePlan
 
@@ -37,6 +38,9 @@ def add_network_stops(planned: ChangePlan, networks: Plan) -> ChangePlan:
     and which names those that stop twice."""
     disturbed, restarted = {*_list_disturbed(networks)}, _list_restarted(networks)
     joining = _list_joining(networks)
+    if list_docker_install_hosts(networks.steps):
+        # Only the plan after that has the steps for the networks.
+        disturbed.update(pair for project in planned.projects for pair in _list_adopted_on_networks(project))
     projects = (_correct_strategies(project, disturbed, joining) for project in planned.projects)
     return replace(planned, projects=[_note_second_stops(project, restarted) for project in projects])
 
@@ -70,6 +74,13 @@ def _list_disturbed(networks: Plan) -> Iterator[tuple[str, str]]:
     for step in networks.steps:
         names = [step.container] if isinstance(step, DetachContainer) else step.restarts
         yield from ((step.host, name) for name in names)
+
+
+def _list_adopted_on_networks(project: ProjectPlan) -> Iterator[tuple[str, str]]:
+    """Yield the host and the name of each container that plain Compose has put on a project's network."""
+    for name, host in project.adoption.differences if project.adoption else ():
+        if (service := project.bundle.services.get(name)) and service.networks:
+            yield from ((host, container.name) for container in project.states[host].list_containers(name))
 
 
 def _list_joining(networks: Plan) -> set[tuple[str, str]]:

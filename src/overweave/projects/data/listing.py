@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from overweave.agent.model.data_keys import make_volume_key, parse_key
+from overweave.agent.model.data_keys import PATH, make_volume_key, parse_key
 from overweave.agent.model.mount_paths import is_host_path
 from overweave.agent.model.placement import ARRIVED, PARTIAL, DataPlace
 from overweave.agent.project.data.copies import list_copies
@@ -41,6 +41,7 @@ STATE_NAMES = {
 LAST_TRACE = "it is a part of data that was given up since, and may be the best that is left of that"
 MOVE_UNFINISHED = "a move is unfinished"
 ONLY_COPY = "the data in use was not copied from it"
+REPLACED_FILES = "it has the host's own files, as they were before `up` replaced them"
 
 
 class Extent(NamedTuple):
@@ -188,7 +189,8 @@ def _list_paths(
         if extent.fingerprints[path] in lineage:
             yield path, size, SET_ASIDE, Verdict()
         else:
-            yield path, size, ONLY, Verdict(ONLY_COPY, True)
+            is_of_project = parse_key(key).kind == PATH and not is_host_path(key)
+            yield path, size, ONLY, Verdict(REPLACED_FILES if is_of_project else ONLY_COPY, True)
 
 
 def _judge_copy(key: str, copy: Copy, extent: Extent, lineage: Collection[str]) -> Verdict:
