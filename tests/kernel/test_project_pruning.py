@@ -104,11 +104,14 @@ def test_external_volume_goes_only_by_its_name(shop):
 def test_settings_that_a_host_had_before_an_adoption_are_kept_and_called_so(shop):
     write_service(shop.folder, "./conf:/conf:ro")
     (shop.folder / "conf").mkdir()
-    (shop.folder / "conf/row").write_text("yours")
+    (shop.folder / "conf/row").write_text("theirs\n")
     shop.c.do("mkdir -p /srv/old/shop/conf; echo theirs > /srv/old/shop/conf/row")
     shop.c.engine.locate("/srv/old/shop/compose.yaml").write_text((shop.folder / "compose.yaml").read_text())
     shop.c.do("cd /srv/old/shop; docker compose up -d")
     shop.type("up")
+    (shop.folder / "conf/row").write_text("yours")
+    shop.type("up")
+    shop.type("up --place=db=b")
     (kept,) = prune(shop)
     assert kept.kept_because == "it has the host's own files, as they were before `up` replaced them"
     assert shop.c.read_files(kept.path) == {f"{kept.path}/row": "theirs\n"}

@@ -138,7 +138,11 @@ def run_tutorial_step(bed, step):
             )
         else:
             ran = bed.run(
-                "-c", re.sub("^overweave", str(OVERWEAVE), command), program=Path("/bin/sh"), cwd=bed.folder
+                "-c",
+                re.sub("^overweave", str(OVERWEAVE), command),
+                program=Path("/bin/sh"),
+                cwd=bed.folder,
+                environment={"OVERWEAVE_PROGRESS": ""},
             )
             is_refused = any(line.startswith("overweave: ") for line in step.output)
             assert bool(ran.status) == ("doctor" in command or is_refused), ran

@@ -124,7 +124,7 @@ def type_page_command(shop, step, *options):
 
     program, *words = shlex.split(translate(step.command))
     assert program == "overweave"
-    typed = shop.type(*words, *options, seconds=900)
+    typed = shop.type(*words, *options, seconds=900, environment={"OVERWEAVE_PROGRESS": ""})
     printed = " ".join(f"{typed.out} {typed.err}".split())
     for line in (line for line in step.output if line != ANY_LINES):
         assert " ".join(translate(line).split()) in printed, typed

@@ -17,7 +17,6 @@ from overweave.core.model import OWN_IMAGE
 from overweave.core.wording import join_first_items
 from overweave.projects.data.copying import CatchUp
 from overweave.projects.data.steps import CheckRoom, LeaveData, RememberData
-from overweave.projects.hosts.drain import MarkHost
 from overweave.projects.images.steps import IMAGE_STEPS
 from overweave.projects.releases.steps import ReleaseStep
 from overweave.projects.steps.addresses import TranslateAddresses
@@ -69,7 +68,6 @@ IMPLIED_STEPS = (
     CopyFiles,
     DetachContainer,
     LeaveData,
-    MarkHost,
     ReattachContainer,
     StartMovedContainers,
     StartServices,
