@@ -119,7 +119,10 @@ def test_no_report_has_a_secret_also_once_the_host_has_the_variables_of_another_
             report = ask(shop, task)
             assert "[redacted]" in report.out
             assert "leak" not in report.out + report.err
-        assert not any("leak" in path.read_text() for path in bed.home.rglob("*.log"))
+        # The guard has a chain of that name.
+        logs = "".join(path.read_text() for path in bed.home.rglob("*.log")).replace("no_leak", "")
+        assert logs
+        assert [line for line in logs.splitlines() if "leak" in line] == []
 
 
 SILENT = """\
