@@ -18,10 +18,11 @@ from tests.kernel.project_fleet.compose_files import DockerError
 from tests.kernel.project_fleet.containers import Script
 from tests.kernel.project_fleet.engine import Engine
 
+from overweave import agent
 from overweave.agent.runtime.cache import CACHE_FOLDER, write_cached
 from overweave.core.command import Command, CommandResult
 from overweave.core.errors import CommandFailed
-from overweave.remote.agent import AGENT_ROOT, LOADER
+from overweave.remote.agent import LOADER
 
 FOLDERS = ("/srv", "/mnt")
 KEEPER = """\
@@ -62,9 +63,9 @@ skip.total, time.sleep, time.monotonic = 0, skip, lambda real=time.monotonic: re
 @cache
 def _compile_agent():
     """Return the cache's entry for each module that a host may run."""
-    entries = []
-    for file in AGENT_ROOT.rglob("*.py"):
-        path, text = str(file.relative_to(AGENT_ROOT.parent)), file.read_text()
+    entries, root = [], Path(agent.__file__).parent
+    for file in root.rglob("*.py"):
+        path, text = str(file.relative_to(root.parent)), file.read_text()
         entries.append((path.replace("/", "."), text, compile(text, path, "exec", dont_inherit=True)))
     return entries
 
