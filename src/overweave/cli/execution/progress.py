@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import sys
 import threading
 import time
@@ -51,9 +50,7 @@ class Progress:
         self.also: Callable[[str, str], None] = lambda host, what: None
         self._timeline: Timeline | None = None
         self._status = get_status_line() if terminal.is_brief(sys.stderr) else None
-        self._prints_all = self._loudness is Verbosity.VERBOSE or (
-            not self._status and os.environ.get(terminal.STEPS_VARIABLE) == "steps"
-        )
+        self._prints_all = terminal.wants_every_step(sys.stderr)
         self._activities = Activities()
         self._last_message, self._same_hosts = "", list[str]()
         self._warnings: set[tuple[str, str]] = set()

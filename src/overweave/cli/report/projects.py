@@ -54,8 +54,8 @@ def _render_empty_hosts(projects: Sequence[ProjectPlan]) -> Iterator[RenderableT
 
 
 def summarize_placements(projects: Sequence[ProjectPlan]) -> RenderableType:
-    """Render where the services run. The summary has a line for each project,
-    unless `--spread` has chosen the hosts."""
+    """Render where the services run. The summary has a line for each project, unless `--spread` has chosen
+    the hosts."""
     if any(project.is_spread for project in projects):
         return Group(*render_placements(projects))
     lines: list[RenderableType] = []

@@ -80,10 +80,15 @@ def is_brief(stream: TextIO) -> bool:
     return stream.isatty() and os.environ.get("TERM") != "dumb" and VERBOSITY.get() is not Verbosity.VERBOSE
 
 
+def wants_every_step(stream: TextIO) -> bool:
+    """Return whether a stream gets the bookkeeping, too."""
+    has_asked = VERBOSITY.get() is Verbosity.VERBOSE or os.environ.get(STEPS_VARIABLE) == "steps"
+    return has_asked and not is_brief(stream)
+
+
 def wants_summaries() -> bool:
     """Return whether plans and verdicts leave their bookkeeping out."""
-    wants_all = VERBOSITY.get() is Verbosity.VERBOSE or os.environ.get(STEPS_VARIABLE) == "steps"
-    return is_brief(sys.stdout) or not wants_all
+    return not wants_every_step(sys.stdout)
 
 
 def summarize(whole: RenderableType, summary: RenderableType) -> RenderableType:
