@@ -38,6 +38,7 @@ def look_up_route(source: str, target: str, protocol: str, port: int, incoming: 
         fields.get("src", source),
         " ".join(read_command_output("ip", "route", "get", "fibmatch", *query, *arrival).split())[:200],
         _find_blocking_policy({**packet, "from": fields.get("src", source)}),
+        int(mtu[1]) if (mtu := re.search(r" mtu (?:lock )?(\d+)", chosen)) else 0,
     )
 
 

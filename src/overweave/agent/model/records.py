@@ -215,6 +215,7 @@ class Route(NamedTuple):
 
     - ``entry``: the matching route, as `ip route` prints it.
     - ``refusal``: the route, rule or policy that stops the packet, as the subject of a sentence.
+    - ``mtu``: the route's own MTU, or the one that ICMP has taught the kernel; 0 for that of the interface.
     """
 
     interface: str = ""
@@ -222,6 +223,7 @@ class Route(NamedTuple):
     source_address: str = ""
     entry: str = ""
     refusal: str = ""
+    mtu: int = 0
 
 
 class LookupTrace(NamedTuple):

@@ -267,9 +267,17 @@ class PathWalk:
                 yield place.blame(LINK, f"{subject} leads to {entry.remote}, not to {far_device.local}")
 
     def _follow_outer_packet(self, here: Place, there: Place, packet: Packet, size: int) -> Iterator[Finding]:
-        packet = replace(packet, source=IPv4Address(self._look_up_route(here, packet).source_address or 0))
+        route = self._look_up_route(here, packet)
+        packet = replace(packet, source=IPv4Address(route.source_address or 0))
         yield from self._check_translation(here, packet)
         yield from self._send(here, packet, size)
+        if 0 < route.mtu < size:
+            # A host that forwards a published port to a small link teaches its callers that MTU, too.
+            yield here.blame(
+                ROUTE,
+                f"the path to {there.host} has MTU {route.mtu} in the kernel, but VXLAN sends {size} bytes",
+                f"`overweave preflight` measures that path; if it fits, look for this MTU on {there.host}",
+            )
         if uplink := there.find_holder(packet.destination):
             yield from self._check_filters(there, replace(packet, outgoing=False, interface=uplink.name))
 
