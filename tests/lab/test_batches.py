@@ -35,7 +35,8 @@ def test_dry_run_prints_plan_and_changes_nothing(clean):
     assert "\nengines that restart: host1, host2, host3\n" in ran.out
     plan = load_json_report(file)
     assert (plan["kind"], plan["empty"]) == ("plan", False)
-    assert [stage["title"] for stage in plan["stages"]][:3] == ["configuration and store", "engines", "gate"]
+    titles = [stage["title"] for stage in plan["stages"]]
+    assert titles[:4] == ["guard", "configuration and store", "engines", "gate"]
     writes = [s for stage in plan["stages"] for s in stage["steps"] if s.get("path") == DROP_IN]
     assert [step["host"] for step in writes] == ["host1", "host2", "host3"]
 
