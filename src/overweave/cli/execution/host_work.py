@@ -77,7 +77,7 @@ def reboot_host(
             seconds=seconds,
             clock=SystemClock(CancelFlag()),
             host=name,
-            hint="look at its console; when it is back, go on with the next step",
+            hint="look at its console, and bring it back",
             interval=2,
         )
     with start_run(c, replace(HOSTS, inventory=inventory)) as run:
