@@ -10,6 +10,8 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Any, TextIO
 
+from overweave.remote.ssh import terminal as login_terminal
+
 ERASE_LINE = "\r\x1b[K"
 ERASE_LINE_ABOVE = "\x1b[A" + ERASE_LINE
 
@@ -26,6 +28,9 @@ class StatusLine:
     def show(self, lines: Sequence[str], final: str = "") -> None:
         """Replace the lines by others that fit the terminal. `end` replaces those by the text ``final``."""
         with self._lock:
+            if login_terminal.IN_USE.is_set():
+                self._final = final
+                return
             erasure = self._erasure or ERASE_LINE
             self._erasure, self._final = ERASE_LINE + ERASE_LINE_ABOVE * (len(lines) - 1), final
             self._write(erasure + "\n".join(lines))

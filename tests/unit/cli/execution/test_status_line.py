@@ -74,6 +74,32 @@ def test_large_fleet_shows_the_hosts_that_are_at_work():
     assert list_live_rows(50) == [*(f"web{n} pull nginx" for n in range(2, 13)), "and 39 more hosts"]
 
 
+ASKING_PROGRAM = """
+from contextlib import suppress
+from overweave.cli.execution.progress import Progress
+from overweave.core.parallel import CancelFlag
+from overweave.core.protocols import Activity
+from overweave.remote.ssh.terminal import print_to_terminal, prompt_for_secret
+def work_and_give_up():
+    progress("web2", Activity("working"))
+    raise TimeoutError
+progress = Progress()
+progress("", Activity("connecting"))
+print_to_terminal("Welcome")
+progress("", Activity("connecting"))
+with suppress(TimeoutError):
+    prompt_for_secret("Code: ", CancelFlag(), work_and_give_up)
+progress("web2", Activity("ending"))
+"""
+
+
+def test_prompt_of_a_login_has_its_own_line_which_no_live_line_erases():
+    command = ("setsid", "--wait", "--ctty", sys.executable, "-c", ASKING_PROGRAM)
+    rows, written = run_on_terminal(shlex.join(command), {})
+    assert rows == ["Welcome", "Code: "]
+    assert written.endswith("ending\r\x1b[K")
+
+
 FAILING_PROGRAM = """
 from overweave.cli.execution.messages import describe_error
 from overweave.core.errors import FleetError, Refused
