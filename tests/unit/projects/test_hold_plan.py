@@ -111,6 +111,15 @@ def test_callers_wait_for_the_release_of_a_service_but_not_for_its_new_network(t
     assert ("to web from containers" in said) == (driver == "bridge")
 
 
+def test_take_over_does_not_blame_the_local_network_that_it_replaces(tmp_path):
+    project = plan_update(tmp_path, make_state(is_attached=False))
+    spec = {"Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}}
+    steps = DetachContainer("a", "", "web", "net", {}), CreateNetwork("a", "", "net", spec)
+    planned = ChangePlan(None, [project], project.changes, make_plan(), False, True, (), ())
+    (corrected,) = add_network_stops(planned, make_plan(Stage("", steps))).projects
+    assert corrected.holds.gaps == [("web", "while the network changes", "the hold begins later")]
+
+
 def test_plan_says_who_waits_and_keeps_the_remedy_for_verbose(tmp_path):
     plan = plan_update(tmp_path, make_state(ports="80->80/tcp"))
     assert list_held(plan) == ["web"]

@@ -50,8 +50,9 @@ class HoldOutlook(NamedTuple):
     def add_network_change(self, disturbed: Collection[str], joining: Collection[str]) -> HoldOutlook:
         """Return the outlook if, before their holds, some services are ``disturbed`` by a new network, and
         some are ``joining`` one of the fleet's."""
-        gaps = {g for g in self.gaps if not (g.calls and g.why == NOT_ON_FLEET and g.service in joining)}
-        held = (name for name in self.services if name in disturbed)
+        ending = {gap for gap in self.gaps if gap.why == NOT_ON_FLEET and gap.service in joining}
+        gaps = {*self.gaps} - ending
+        held = {gap.service for gap in ending if not gap.calls} | ({*self.services} & {*disturbed})
         gaps.update(HoldGap(name, "while the network changes", "the hold begins later") for name in held)
         return HoldOutlook(self.services, sorted(gaps))
 
@@ -109,9 +110,10 @@ def _find_obstacle(state: HostState, placement: Placement, held: HeldService) ->
     name = held.name
     if name in placement["network_owners"]:
         return "it is in another container's network"
-    if not (_list_networks(state, name) or (held.holds_ports and _publishes_ports(state, name))):
-        return NOT_ON_FLEET
-    return "" if name in state.listening else "it listens on no TCP port"
+    if name not in state.listening:
+        return "it listens on no TCP port"
+    is_reached = _list_networks(state, name) or (held.holds_ports and _publishes_ports(state, name))
+    return "" if is_reached else NOT_ON_FLEET
 
 
 def _iter_unheld_calls(
