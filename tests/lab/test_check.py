@@ -166,6 +166,17 @@ def test_check_names_the_retired_name_server_that_an_engine_still_asks(deployed)
     run_check(deployed, accept=accept)
 
 
+@on_current
+def test_check_names_a_small_mtu_that_a_kernel_has_for_the_path_to_another_host(deployed):
+    route = f"{deployed.lab.host('host1').address} dev eth0"
+    deployed.do("host2", f"ip route add {route} mtu 1100")
+    deployed.undo.append(lambda: deployed.do("host2", f"ip route delete {route}"))
+    causes = [failure["cause"] for failure in run_check(deployed, 1)["failures"]]
+    assert {(cause["host"], cause["seen"].partition(" in the kernel")[0]) for cause in causes} == {
+        ("host2", "the path to host1 has MTU 1100")
+    }
+
+
 @pytest.mark.long
 @on_current
 def test_check_passes_while_containers_are_started_and_removed(fleet):
