@@ -55,6 +55,7 @@ class Progress:
         self._last_message, self._same_hosts = "", list[str]()
         self._warnings: set[tuple[str, str]] = set()
         self._held_warnings: dict[str, list[str]] | None = None
+        self._postponed: list[Callable[[], None]] = []
         self._notes: set[tuple[str, str]] = set()
         self._notes_before_question: set[tuple[str, str]] = set()
         self._last_waits: dict[str, str] = {}
@@ -107,6 +108,13 @@ class Progress:
                 self._conclude()
             self._held_warnings, self._notes_before_question = None, set()
 
+    def print_with_warnings(self, show: Callable[[], None]) -> None:
+        """Call ``show`` where the warnings stand: before the next question, or at the end of a change."""
+        if self._held_warnings is None:
+            show()
+        else:
+            self._postponed.append(show)
+
     def pause_for_question(self) -> None:
         """Print the warnings so far, and remember what the user has read."""
         self._conclude()
@@ -118,6 +126,8 @@ class Progress:
             self._activities.clear()
             if self._status:
                 self._status.end()
+            while self._postponed:
+                self._postponed.pop(0)()
             if held := self._held_warnings:
                 self._held_warnings = {}
                 for warning, hosts in held.items():

@@ -75,6 +75,15 @@ def summarize_placements(projects: Sequence[ProjectPlan]) -> RenderableType:
     return summarize(Group(*render_placements(projects)), Group(*lines, *_render_empty_hosts(projects)))
 
 
+def list_project_warnings(projects: Sequence[ProjectPlan]) -> list[str]:
+    """Return the notes of all plans, each with its project's name if there are several."""
+    return [
+        (f"{project.name}: " if projects[1:] else "") + to_safe_line(note, MAX_NOTE_LENGTH)
+        for project in projects
+        for note in project.notes
+    ]
+
+
 def _count_replicas(project: ProjectPlan, name: str) -> str:
     count, has_several_hosts = project.bundle.services[name].replicas, bool(project.hosts[name][1:])
     return name if count == 1 else f"{name} ({count}{' each' if has_several_hosts else ''})"
@@ -85,11 +94,9 @@ def _render_list(line: str, style: str = "") -> RenderableType:
 
 
 def _render_notes(project: ProjectPlan, *, explains: bool = False) -> list[RenderableType]:
-    """Render the warnings, and what changes. With ``explains``, also why services that run start anew, and
-    how they could start first."""
-    lines: list[RenderableType] = [
-        Text(f"warning: {to_safe_line(note, MAX_NOTE_LENGTH)}", style="yellow") for note in project.notes
-    ]
+    """Render what changes. With ``explains``, also why services that run start anew, and how they could
+    start first."""
+    lines: list[RenderableType] = []
     if VERBOSITY.get() is Verbosity.VERBOSE:
         lines += (
             Text(to_safe_line(f"  {FILE_STATES[found.action]} on {found.host}: {path}"))

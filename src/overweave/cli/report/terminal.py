@@ -95,11 +95,15 @@ def summarize(whole: RenderableType, summary: RenderableType) -> RenderableType:
     """Return the summary, and write the whole to the run's log, unless the user has asked for the whole."""
     if not wants_summaries():
         return whole
+    write_to_log(whole)
+    return summary
+
+
+def write_to_log(renderable: RenderableType) -> None:
     text = io.StringIO()
-    SafeConsole(file=text, width=200, force_terminal=False).print(whole)
+    SafeConsole(file=text, width=200, force_terminal=False).print(renderable)
     for line in filter(str.strip, text.getvalue().splitlines()):
         LOG_DETAILS.get()("", line)
-    return summary
 
 
 def limit_width(renderable: RenderableType) -> RenderableType:

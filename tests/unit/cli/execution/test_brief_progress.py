@@ -86,3 +86,16 @@ def test_warnings_and_notes_stand_before_a_question_and_not_again(read_lines, mo
         progress("", "traffic is not encrypted")
         progress("", "warning: the disk is full")
     assert read_lines() == ["traffic is not encrypted", "warning: the disk is full", "Go on? [y/N]"]
+
+
+def test_warnings_of_a_plan_wait_for_the_next_question_or_the_end(read_lines, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
+    progress = Progress()
+    with progress.follow_change():
+        progress.print_with_warnings(lambda: progress("", "of the first plan"))
+        progress("", "the plan's end")
+        assert prompt_yes_no("Go on?")
+        assert read_lines() == ["the plan's end", "of the first plan", "Go on? [y/N]"]
+        progress.print_with_warnings(lambda: progress("", "of the second plan"))
+        progress("", "the verdict")
+    assert read_lines() == ["the verdict", "of the second plan"]
