@@ -14,6 +14,8 @@ from tests.lab.test_access import run_in_terminal
 from overweave.lab.recipe import SUDO_PASSWORD
 from overweave.lab.waiting import wait_for
 
+from overweave.cli.execution.status_line import ERASE_LINE
+
 pytestmark = pytest.mark.lab
 
 PORT = 2223
@@ -80,7 +82,8 @@ class TwoFactorSite:
         assert "code-" not in shown
         assert LASTING not in shown
         assert "Traceback" not in shown
-        return status, re.findall(rf"^\(root@(\w+)\) {PASSWORD_PROMPT}$", shown, re.MULTILINE), shown
+        rows = "\n".join(line.rpartition(ERASE_LINE)[2] for line in shown.split("\n"))
+        return status, re.findall(rf"^\(root@(\w+)\) {PASSWORD_PROMPT}$", rows, re.MULTILINE), shown
 
     def run(self, *words, **more):
         return self.bed.run(*self.words, *words, start_new_session=True, **more)
