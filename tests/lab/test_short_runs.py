@@ -53,7 +53,8 @@ def test_up_on_three_new_hosts_fits_40_lines(shop, is_running, screen):
     lines = type_up(shop, screen, *([] if is_running else shop.place(proxy=1, app=2, db=3)))
     assert len(lines) <= MAX_LINES
     if is_running and screen == "pipe":
-        assert [line for line in lines if "from now on, use Compose in" in line] == lines[-1:]
+        before, _, after = "\n".join(lines).partition("shop answers at")
+        assert [part.count("warning: from now on, use Compose in") for part in (before, after)] == [0, 1]
     progress = "\n".join(line for line in lines if line[5:].startswith(" s  "))
     assert ("join the swarm" in progress) == (screen == "pipe")
     (log,) = shop.bed.home.rglob("*-up-*.log")
