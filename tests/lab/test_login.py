@@ -11,10 +11,9 @@ from tests.lab.marks import CURRENT, on_current
 from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.test_access import run_in_terminal
 
+from overweave.cli.execution.status_line import ERASE_LINE
 from overweave.lab.recipe import SUDO_PASSWORD
 from overweave.lab.waiting import wait_for
-
-from overweave.cli.execution.status_line import ERASE_LINE
 
 pytestmark = pytest.mark.lab
 
