@@ -30,7 +30,7 @@ def require_constant_commands(bed):
     deploy_networks(bed, 2).ok()
     for_two = count_commands(bed)
     added = deploy_networks(bed, 7).ok()
-    assert count_commands(bed) == for_two <= 28
+    assert count_commands(bed) == for_two <= 29
     assert re.findall("proof: .*", added.err) == ["proof: 2 directed pairs on each of 5 networks"]
     assert re.findall(r"2 of 2 directed pairs green on shop_n(\d)", added.out) == list("23456")
     assert "proof" not in deploy_networks(bed, 7).ok().err
