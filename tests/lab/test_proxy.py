@@ -228,7 +228,8 @@ def test_traefik_2_in_the_tunnel_outlasts_engine_restarts_reboots_and_a_lost_soc
         await_status(bed, "twin", 200)
 
         bed.do("host3", "docker rm -f twin")
-        bed.fab("down", "--yes", "--volumes").ok()
+        for project in ("shop", "blog", "edge"):
+            bed.fab("down", f"--project={project}", "--yes", "--volumes").ok()
         bed.fab("destroy-overlay", "--yes").ok()
         assert_nothing_is_left(bed, HOSTS)
 
