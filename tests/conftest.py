@@ -24,6 +24,9 @@ pytest_plugins = [f"tests.harness.{name}" for name in ("areas", "order", "tiers"
 # A shell starts what it puts in the background with Ctrl-C ignored, and everything that pytest starts would
 # inherit that: tests that send one would wait for ever.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+# The same goes for a hang-up under nohup. A handler protects pytest as well, and is not inherited.
+if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda *_: None)
 
 # The same examples in every run, or somebody else's change is refused for what was there before. New ones:
 # OVERWEAVE_EXAMPLES=2000 scripts/test tests/golden

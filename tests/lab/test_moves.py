@@ -50,10 +50,7 @@ def test_no_acknowledged_row_is_lost_and_the_source_runs_again_after_each_interr
 
     with ledger.expect_restarts():
         assert cut_off(FIRST_PASS, signal.SIGINT).status == 130
-    # Under nohup, the tool would inherit that this signal is ignored.
-    former = signal.signal(signal.SIGHUP, signal.SIG_DFL)
     assert cut_off(LAST_PASS, signal.SIGHUP).status == 130
-    signal.signal(signal.SIGHUP, former)
     ledger.fab("check").ok()
     cut_off(LAST_PASS, signal.SIGKILL)
 
