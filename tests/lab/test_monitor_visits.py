@@ -44,7 +44,6 @@ def test_failing_site_is_red_across_a_restart_of_the_monitor_and_without_one(sit
     bed, url = site.bed, f"http://{site.bed.hosts[0].address}:8080/"
     visit = rf'visit_ok\S*project="site",url="{url}"}}'
     await_metric(bed, "host1", f"{visit} 1")
-    assert "/_ssl." not in site.on(1, "cat /proc/$(systemctl show -P MainPID overweave-monitor)/maps")
 
     site.on(1, "docker exec site-web-1 touch /fails")
     await_metric(bed, "host1", f"{visit} 0")

@@ -171,7 +171,7 @@ class Exchange:
 
     def _begin_tls(self) -> None:
         try:
-            # Imported late: it takes memory and time, and some hosts' Python lacks it.
+            # Imported late: some hosts' Python lacks it.
             import ssl
         except ImportError:
             raise NoAnswer("can't be visited, because the host's Python has no ssl module") from None
