@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Any, TextIO
 
-from overweave.remote.ssh import terminal as login_terminal
+from overweave.core.terminal_use import TERMINAL_IS_RESERVED
 
 ERASE_LINE = "\r\x1b[K"
 ERASE_LINE_ABOVE = "\x1b[A" + ERASE_LINE
@@ -28,7 +28,7 @@ class StatusLine:
     def show(self, lines: Sequence[str], final: str = "") -> None:
         """Replace the lines by others that fit the terminal. `end` replaces those by the text ``final``."""
         with self._lock:
-            if login_terminal.IN_USE.is_set():
+            if TERMINAL_IS_RESERVED.is_set():
                 self._final = final
                 return
             erasure = self._erasure or ERASE_LINE

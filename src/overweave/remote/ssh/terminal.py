@@ -8,27 +8,15 @@ import select
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 
 from overweave.core.parallel import CancelFlag
+from overweave.core.terminal_use import reserve_terminal
 
 TERMINAL = "/dev/tty"
 """The controlling terminal. Standard input is not used, because it may have the inventory."""
 TICK_SECONDS = 0.1
-IN_USE = threading.Event()
-"""Set while a login writes to the terminal, or waits for an answer. Live lines would erase its prompt."""
-
-
-@contextmanager
-def _use_terminal() -> Iterator[None]:
-    IN_USE.set()
-    try:
-        # Any output ends the live lines.
-        sys.stderr.write("")
-        yield
-    finally:
-        IN_USE.clear()
 
 
 def can_prompt() -> bool:
@@ -36,7 +24,7 @@ def can_prompt() -> bool:
     return bool(_find_askpass_program()) or _has_terminal()
 
 
-@_use_terminal()
+@reserve_terminal()
 def print_to_terminal(text: str) -> None:
     try:
         with open(TERMINAL, "w", errors="replace") as terminal:
@@ -45,7 +33,7 @@ def print_to_terminal(text: str) -> None:
         print(text, file=sys.stderr)
 
 
-@_use_terminal()
+@reserve_terminal()
 def prompt_for_secret(prompt: str, cancel: CancelFlag, check: Callable[[], None]) -> str | None:
     """Ask the user for a secret without echo. Return None if there is no answer, as after Ctrl-D. ``check``
     raises to end the wait."""
