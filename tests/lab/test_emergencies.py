@@ -46,7 +46,8 @@ services:
     volumes: ["data:/tmp"]
   migrate:
     <<: *client
-    environment: {{<<: *login, VERSION: "${{VERSION}}"}}
+    # It has one try, and on a busy machine, a swarm takes seconds to announce a new container.
+    environment: {{<<: *login, PGCONNECT_TIMEOUT: 20, VERSION: "${{VERSION}}"}}
     command: >
       psql -c "create table if not exists orders (n int primary key);
       create table if not exists writes (n int primary key)"
