@@ -170,10 +170,8 @@ def test_etcd_loses_no_write_in_an_update_a_rollback_and_a_bad_release(fleet):
     store.write({".env": "VERSION=1\nFLAG=--snapshot-cuont=5000\n"})
     failed = store.up()
     assert failed.status
-    assert "rollback" in failed.said
+    assert "store is back at release 1" in failed.said
     assert len(before.items() - store.list_containers().items()) == 1
-    writer.assert_nothing_lost(listing)
-    store.fab("rollback", "--yes").ok()
     assert "placement." not in bed.run("check", *store.hosts, "--json").ok().out
     writer.assert_nothing_lost(listing)
     store.fab("down", "--yes").ok()
