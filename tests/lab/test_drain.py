@@ -79,10 +79,8 @@ def test_host_is_drained_rebooted_filled_again_and_removed(tmp_path, backend):
 
         assert "overweave down -p shop" in run("destroy-overlay").said
         shop.fab("down", "--yes").ok()
-        assert (
-            f"The data of shop stays on {third}, and no other host has it"
-            in run("remove-host", third).ok().out
-        )
+        removed = run("remove-host", third).ok().out
+        assert removed.count(f"The data of shop stays on {third}, and no other host has it") == 1
         shop.on(3, f"! grep -r {PASSWORD} /srv; grep -q row /var/lib/docker/volumes/shop_data/_data/row")
 
 
@@ -122,7 +120,8 @@ def test_port_stays_with_its_caller_and_a_reader_of_all_volumes_is_named(tmp_pat
         drain = ("drain", str(first.address), "--to", str(second.address), "--yes")
         drained = run(*drain, "--move-data", "--stay", "saver")
         assert f"bak/saver can read the volume shop_data on {first.address}, and won't see" in drained
-        assert "still there, because it publishes a port: shop/api" in drained
+        assert "still there: shop/api" in drained
+        assert drained.count("because it publishes a port") == 1
         assert (shop.list_containers().keys(), shop.on(1, call)) == ({"db@2", "api@1", "web@1"}, "up\n")
         assert "bak-saver-1 sees the old copy of the volume shop_data" in run("check")
 

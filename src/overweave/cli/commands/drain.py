@@ -19,7 +19,6 @@ from overweave.cli.execution.options import Options, exit_unless
 from overweave.cli.execution.projects import Selection
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.sections import Section
-from overweave.core.grouping import group_by_key
 from overweave.inventory.decode import decode_text
 from overweave.inventory.yaml_text import find_key_line
 from overweave.projects.change.kinds import find_present_host, for_drain, for_undrain
@@ -101,8 +100,8 @@ def _describe_drain(c: FleetContext, run: TaskRun, planned: ChangePlan) -> list[
     """Say how the services come back, which ones are still there, and which lines of the inventory still name
     the host."""
     change = planned.change
-    staying = group_by_key(
-        (change.stays.get(f"{project.name}/{service}", "you have said so"), f"{project.name}/{service}")
+    staying = ", ".join(
+        f"{project.name}/{service}"
         for project in planned.projects
         for service, hosts in project.hosts.items()
         if change.cause.host in hosts
@@ -119,6 +118,6 @@ def _describe_drain(c: FleetContext, run: TaskRun, planned: ChangePlan) -> list[
     command = spell_undo(planned)
     return [
         f"{host} is drained; `{command}` {'brings its services back' if change.projects else 'ends that'}",
-        *(f"still there, because {why}: {', '.join(names)}" for why, names in staying.items()),
+        *([f"still there: {staying}"] if staying else []),
         *outdated,
     ]

@@ -15,6 +15,7 @@ from overweave.cli.execution.executor import FleetContext, cluster_task
 from overweave.cli.execution.inventory_file import find_inventory_file
 from overweave.cli.execution.operations import perform_operation
 from overweave.cli.execution.options import GONE, RESTARTING_NETWORK, Options
+from overweave.cli.execution.plan_warnings import announce_warnings
 from overweave.cli.execution.progress import Progress
 from overweave.cli.execution.runner import TaskRun, find_fleet_host, start_run
 from overweave.cli.execution.sections import Section
@@ -22,7 +23,6 @@ from overweave.cli.execution.session import refuse_if_alive
 from overweave.cli.report import data, text
 from overweave.core.errors import UsageError
 from overweave.core.model import Fleet, Host
-from overweave.core.printable import to_safe_line
 from overweave.core.wording import split_comma_list
 from overweave.inventory.decode import decode_text
 from overweave.inventory.hosts_option import expand_host_ranges, parse_host
@@ -137,6 +137,8 @@ def remove_host(
     with start_run(c, options, progress, among=among) as run:
         if not (outcome := perform_operation(run, operation)):
             return
+        # A host that nobody knows any more has no plan, but projects may still miss it.
+        announce_warnings(run, outcome.proposal.warnings)
         words = expand_host_ranges(c.host_names)
         gone = {name, leaving.access.address}
         printed_commands.replace_hosts([word for word in words if parse_host(word).name not in gone])
@@ -176,14 +178,14 @@ def replace_host(c: FleetContext, host: str, options: Options = NEW_HOST_OPTIONS
 
 
 def _summarize_removal(wanted: Fleet, name: str, outcome: Outcome[str, str]) -> str:
-    """Repeat what the projects have lost with a host, and say what has become of it and of its role."""
+    """Say what has become of a host and of its role."""
     plan = outcome.applied.plan
     done = f"{name} is out of the overlay" if plan else f"nothing to do: no host knows {name}"
     if any(other.manager for other in wanted.hosts):
         # Otherwise the next deployment demotes it.
         new = [other for other in list_promoted_hosts(plan) if not wanted.host(other).manager]
         done += "".join(f"; set `manager: true` for {other}, which took its place" for other in new)
-    return "\n".join([*(to_safe_line(loss, 500) for loss in outcome.proposal.warnings), done])
+    return done
 
 
 def _recommend_rotation(run: TaskRun, machine: str) -> None:

@@ -73,10 +73,6 @@ def _migrate_hosts(run: TaskRun, target_backend: str) -> None:
         turns = proposal.details.turns
         return migration.render_migration_plan(proposal.findings, turns, run.session.fleet.names)
 
-    def show_warnings(proposal: Proposal[Migration]) -> None:
-        for sentence in proposal.warnings:
-            run.progress("", f"warning: {sentence}")
-
     outcome = perform_operation(
         run,
         Migrate(target_backend),
@@ -84,7 +80,6 @@ def _migrate_hosts(run: TaskRun, target_backend: str) -> None:
         lambda proposal: migration.migration_plan_to_json(
             target_backend, proposal.findings, proposal.details.turns
         ),
-        after_showing=show_warnings,
     )
     if not outcome:
         return

@@ -5,16 +5,13 @@ from __future__ import annotations
 import contextlib
 import shlex
 from collections.abc import Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from rich.console import Group
 from rich.text import Text
 
-from overweave.cli.report import findings_text
 from overweave.cli.report.serialise import build_json_report
 from overweave.cli.report.stranded import describe_stranded
-from overweave.cli.report.terminal import write_to_log
 from overweave.core.errors import FleetError, Refused, UsageError
 from overweave.inventory.compose.read import read_project_name
 from overweave.operations.questions import Question
@@ -31,6 +28,7 @@ from .copies import explain_copies
 from .holds import list_ended_holds, report_holds_on_failure
 from .operations import ask_question
 from .options import CHANGING, exit_unless
+from .plan_warnings import announce_warnings, render_warnings
 from .projects import UPDATE_HELP, Selection, choose_sources
 from .runner import TaskRun
 from .session import describe_current_run
@@ -107,7 +105,6 @@ class _ChangeDialogue:
         self._places: object = None
         # The plan that installs Docker announces a second one.
         self._is_announced = False
-        self._warned: list[Finding | str] = []
 
     def show_proposal(self, proposal: Proposal[PlannedChange], new: Plan) -> None:
         from overweave.cli.report.projects import summarize_placements
@@ -125,7 +122,7 @@ class _ChangeDialogue:
             if is_first or new:
                 self._show_steps(new)
             run.print(summarize_placements(planned.projects))
-            self._warn(_list_notes(planned))
+            announce_warnings(run, _list_notes(planned))
 
     def show_further_steps(self, plan: Plan) -> None:
         if any(self._is_announced or step.restarts or step.destructive for step in plan.steps):
@@ -138,15 +135,8 @@ class _ChangeDialogue:
         from overweave.cli.report.change_plan import render_applied_change
 
         self._run.print(render_applied_change(plan, self._run.session.fleet.names))
-        self._warn(self._list_warnings())
+        announce_warnings(self._run, self._list_warnings())
         self._is_announced = bool(list_docker_install_hosts(plan.steps))
-
-    def _warn(self, warnings: Sequence[Finding | str]) -> None:
-        """Have those warnings printed which no earlier plan of this run had."""
-        if new := [warning for warning in warnings if warning not in self._warned]:
-            self._warned += new
-            write_to_log(shown := _render_warnings(new))
-            self._run.progress.print_with_warnings(partial(self._run.print, shown))
 
     def _list_warnings(self) -> list[Finding]:
         from overweave.projects.change.networks import list_warnings
@@ -158,12 +148,6 @@ def _list_notes(planned: ChangePlan) -> list[str]:
     from overweave.cli.report.projects import list_project_warnings
 
     return [*list_project_warnings(planned.projects), *planned.change.notes]
-
-
-def _render_warnings(warnings: Sequence[Finding | str]) -> Group:
-    findings = [warning for warning in warnings if not isinstance(warning, str)]
-    notes = (Text(f"warning: {note}", style="yellow") for note in warnings if isinstance(note, str))
-    return Group(*findings_text.render_findings(findings), *notes)
 
 
 def _list_comebacks(run: TaskRun, planned: ChangePlan) -> dict[str, str]:
@@ -191,7 +175,7 @@ def report_plan(
     projects = planned.projects
     steps = render_change_plan(plan, run.session.fleet.names)
     run.show(
-        Group(steps, *render_placements(projects), _render_warnings([*warnings, *_list_notes(planned)])),
+        Group(steps, *render_placements(projects), render_warnings([*warnings, *_list_notes(planned)])),
         data.plan(plan, findings=(*findings, *warnings), placements=placements_to_json(projects)),
     )
 

@@ -8,22 +8,20 @@ from functools import partial
 from typing import Any, Generic
 
 from rich.console import Group, RenderableType
-from rich.text import Text
 
 from overweave.cli.report.terminal import summarize
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.core.printable import to_safe_line
 from overweave.fleet.session import Session
 from overweave.operations.model import Details, Operation, Outcome, Proposal, Result
 from overweave.operations.questions import Effect, Question
 from overweave.operations.run import run_operation
 from overweave.remote.steps import Plan
 
+from .plan_warnings import announce_warnings, render_warnings
 from .runner import TaskRun
 from .session import confirm
 
-MAX_WARNING_LENGTH = 2000
 QUORUM_HINT = (
     "if members are away, name their hosts, and bring them back first; `--risk-quorum` goes on regardless"
 )
@@ -54,8 +52,8 @@ def perform_operation(
 
 
 def render_proposal(run: TaskRun, proposal: Proposal[Details]) -> RenderableType:
-    """Render a proposal's findings, its plan and its warnings."""
-    return Group(run.render_plan(proposal.plan, proposal.findings), *_render_warnings(proposal))
+    """Render a proposal's findings and its plan."""
+    return run.render_plan(proposal.plan, proposal.findings)
 
 
 def summarize_proposal(run: TaskRun, proposal: Proposal[Details]) -> RenderableType:
@@ -64,15 +62,8 @@ def summarize_proposal(run: TaskRun, proposal: Proposal[Details]) -> RenderableT
     from overweave.cli.report.findings_text import render_findings
 
     steps = render_main_steps(proposal.plan, run.session.fleet.names)
-    summary = Group(*render_findings(proposal.findings), steps, *_render_warnings(proposal))
+    summary = Group(*render_findings(proposal.findings), steps)
     return summarize(render_proposal(run, proposal), summary)
-
-
-def _render_warnings(proposal: Proposal[Details]) -> list[Text]:
-    return [
-        Text(f"warning: {to_safe_line(sentence, MAX_WARNING_LENGTH)}", style="bold yellow")
-        for sentence in proposal.warnings
-    ]
 
 
 def proposal_to_json(proposal: Proposal[Details]) -> Mapping[str, Any]:
@@ -127,9 +118,11 @@ class _TaskDialogue(Generic[Details]):
 
     def show_proposal(self, proposal: Proposal[Details], new: Plan) -> None:
         if self.run.session.is_dry_run:
-            self.run.show(self.render(proposal), self.to_json(proposal))
+            shown = Group(self.render(proposal), render_warnings(proposal.warnings))
+            self.run.show(shown, self.to_json(proposal))
         elif new:
             self.run.print(self.render(proposal))
+            announce_warnings(self.run, proposal.warnings)
         else:
             return
         self.after_showing(proposal)

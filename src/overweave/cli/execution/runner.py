@@ -45,7 +45,7 @@ class TaskRun:
 
     ``skipped`` are the hosts that ``--skip-unreachable`` left out. ``comebacks`` has the command that
     brings one back, unless that is `deploy-overlay`. ``site_findings`` are those of the visits after an
-    operation, until they are printed.
+    operation, until they are printed. ``warnings`` are those that its plans have had so far.
     """
 
     session: Session
@@ -54,6 +54,7 @@ class TaskRun:
     skipped: UnreachableHosts | None = None
     comebacks: dict[str, str] = field(default_factory=dict)
     site_findings: list[Finding] = field(default_factory=list)
+    warnings: list[Finding | str] = field(default_factory=list)
 
     @property
     def skipped_data(self) -> dict[str, Any]:
