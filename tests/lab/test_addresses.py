@@ -103,6 +103,9 @@ class Site(Project):
         self.in_proxy(VISIT, "--detach")
         yield (answers := Counter())
         answers.update(self.in_proxy("rm /tmp/stay; cat /tmp/seen").split())
+        if answers["lost"]:
+            # The log tells a refusal from a timeout, and is silent if the machine has stalled.
+            print(self.on(1, f"docker logs --tail 20 {self.name}-proxy-1 2>&1"))
 
 
 @pytest.fixture

@@ -11,6 +11,7 @@ from tests.lab.marks import CURRENT, on_both, on_current
 from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO, load_json_report
 from tests.lab.pages import run_page
 
+from overweave.core.errors import DeadlineExceeded
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
@@ -172,6 +173,16 @@ def test_rotate_secrets_replaces_swarm_join_token_and_ca(swarm):
     assert secrets().isdisjoint(old)
 
 
+def await_anchor(swarm, host):
+    """Wait until the boot unit has started the anchor that Docker has given up. That takes seconds, but an
+    engine that joins the gossip may hang for a minute, and then each try may take 20 s."""
+    try:
+        wait_for(lambda: swarm.do(host, "docker ps -q --filter name=overweave-anchor"), 180, "the anchor")
+    except DeadlineExceeded as error:
+        error.add_note(swarm.do(host, "journalctl -u overweave-boot -u docker -n 60 --no-pager"))
+        raise
+
+
 def lock_and_unlock_a_manager(swarm):
     locks = swarm.wanted() | {"backend": "swarm", "store": {}, "swarm": {"autolock": True}}
     assert swarm.fab("deploy-overlay", inventory=swarm.write("locks.yml", locks)).ok()
@@ -191,8 +202,7 @@ def lock_and_unlock_a_manager(swarm):
     assert output == "unlocked: host1\n"
     assert "3 of 3 nodes ready" in swarm.fab("status").out
     assert key.read_text().strip() not in "".join(p.read_text() for p in swarm.home.rglob("*.log"))
-    # Containers that Docker has given up come back a moment later, by the boot unit.
-    wait_for(lambda: swarm.do("host1", "docker ps -q --filter name=overweave-anchor"), 60, "the anchor")
+    await_anchor(swarm, "host1")
     swarm.do("host1", "docker swarm update --autolock=false")
     wait_for(lambda: "ENCRYPTED" not in swarm.do("host1", f"cat {KEY}"), 30, "a key in clear")
 
