@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Iterator, Sequence
+from itertools import groupby
 
 from rich.console import RenderableType
 from rich.text import Text
@@ -90,11 +91,10 @@ def _list_move_warnings(plan: Plan) -> list[str]:
 
 
 def _list_stage_titles(result: Plan) -> list[str]:
-    """Return the titles for people. That of a wave has the names of all its services."""
-    return [
-        join_first_items(STAGE_LABELS.get(stage.title, stage.title).split(" + "), 3, " + ")
-        for stage in result.stages
-    ]
+    """Return the titles for people. That of a wave has the names of all its services, and stages in a row
+    share one."""
+    titles = (STAGE_LABELS.get(stage.title, stage.title) for stage in result.stages)
+    return [join_first_items(title.split(" + "), 3, " + ") for title, _ in groupby(titles)]
 
 
 def _render_plan_summary(result: Plan) -> Iterator[Text]:

@@ -43,6 +43,12 @@ def render_plan(plan, loudness=Verbosity.PROGRESS):
     return output.getvalue()
 
 
+def test_stages_in_a_row_share_their_title():
+    settings, engines = PLAN.stages
+    shown = render_plan(Plan((settings, settings, engines, settings)))
+    assert shown.startswith("plan, in this order: settings, engines, settings\n")
+
+
 def test_plan_starts_with_summary_and_hides_file_diffs():
     assert render_plan(PLAN) == (
         "plan, in this order: settings, engines\n"
