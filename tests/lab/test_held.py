@@ -88,7 +88,8 @@ def test_no_client_reaches_a_held_primary_until_the_user_starts_it(tmp_path, bac
         shop.write({".env": "VERSION=2\n"})
         assert "primary is held" in shop.up().ok().out
         assert "primary is held" in shop.fab("start", "--service=primary").said
-        shop.fab("restart", "--yes").ok()
+        assert "may lose its quorum" in shop.fab("restart", "--yes").said
+        shop.fab("restart", "--yes", "--risk-quorum").ok()
         assert shop.list_containers().keys() == {"client@1", "client@3", "standby@2"}
         assert not shop.on(1, "cat /root/visits")
 
