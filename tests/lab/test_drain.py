@@ -120,7 +120,7 @@ def test_port_stays_with_its_caller_and_a_reader_of_all_volumes_is_named(tmp_pat
         drain = ("drain", str(first.address), "--to", str(second.address), "--yes")
         drained = run(*drain, "--move-data", "--stay", "saver")
         assert f"bak/saver can read the volume shop_data on {first.address}, and won't see" in drained
-        assert "still there: shop/api" in drained
+        assert "still there: bak/saver, shop/api, shop/web" in drained
         assert drained.count("because it publishes a port") == 1
         assert (shop.list_containers().keys(), shop.on(1, call)) == ({"db@2", "api@1", "web@1"}, "up\n")
         assert "bak-saver-1 sees the old copy of the volume shop_data" in run("check")

@@ -116,7 +116,7 @@ def test_plan_and_verdict_of_a_blog_are_short(hosts, is_running):
     report = blog.up(*places, environment={"OVERWEAVE_PROGRESS": ""}).ok().out
     print(report)
     assert len(report.splitlines()) <= MAX_REPORT_LINES
-    assert f"blog answers at {blog.url}/" in report.splitlines()[-1]
+    assert f"blog answers at {blog.url}/" in report.partition("\nwarning: ")[0].splitlines()[-1]
     assert ("create a swarm" in report, "\nhealthy: " in report) == (True, True)
     harms = ("or stop: blog-nginx, blog-wordpress", "remove network blog_default", "down for a moment: word")
     assert [harm in report for harm in harms] == [is_running] * len(harms)
