@@ -59,7 +59,8 @@ def dist(source, tmp_path_factory):
     usual = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     done = subprocess.run(command, env=usual, capture_output=True, text=True)
     assert done.returncode == 0, done
-    assert not re.search("warning|deprecated", done.stdout + done.stderr, re.IGNORECASE), done
+    # The output also has the name of each module.
+    assert not re.search(r"(warning|deprecated)(?!\w*\.py)", done.stdout + done.stderr, re.IGNORECASE), done
     return folder
 
 
