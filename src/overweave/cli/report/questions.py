@@ -45,8 +45,11 @@ def format_quorum_risk(question: Question) -> str:
 
 
 def format_short_prompt(question: Question) -> str:
-    """Return a prompt for a terminal if containers only stop, since the plan above has just named them."""
-    stopped = question.list_subjects(Effect.STOP)
-    if question.statement or not stopped or len(stopped) < len(question.disturbances):
+    """Return a prompt for a terminal if containers only stop, or move beside those that stop, since the plan
+    above has just named them."""
+    stopped = question.list_subjects(Effect.STOP, Effect.RESTART_ON_NEW_NETWORK)
+    moved = question.list_subjects(Effect.MOVE)
+    if question.statement or not stopped or len(stopped) + len(moved) < len(question.disturbances):
         return ""
-    return f"Let {format_count(len(stopped), 'running container')} restart or stop?"
+    moves = f", and {len(moved)} move to the new network, which may cut connections" if moved else ""
+    return f"Let {format_count(len(stopped), 'running container')} restart or stop{moves}?"

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from tests.golden.site import Site, inventory_of
 
-from overweave.cli.report.questions import format_question
+from overweave.cli.report.questions import format_question, format_short_prompt
 from overweave.network.planning.moved_clients import DEPENDS_ON, MovedClients, Mover
 from overweave.network.planning.moved_pins import give_pins
 from overweave.network.planning.network import build_request
@@ -246,6 +246,9 @@ def test_one_question_names_each_container_once():
     assert format_question(make_question(plan)) == (
         "These may restart or stop: app, cache on host1. These move to the new network while they run, and "
         "may lose their connections: db on host1."
+    )
+    assert format_short_prompt(make_question(plan)) == (
+        "Let 2 running containers restart or stop, and 1 move to the new network, which may cut connections?"
     )
 
 
