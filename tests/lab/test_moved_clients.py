@@ -164,7 +164,10 @@ def check_external_network(bed):
             bed.do("host1", "docker network inspect -f '{{.Driver}} {{len .Labels}}' front") == "bridge 0\n"
         )
 
-    bed.fab(*adopt, "--yes", "--wait-lock=120").ok()
+    report = bed.fab(*adopt, "--yes", "--wait-lock=120").ok().out
+    before, _, after = report.partition("warning: brief on host1 may remember")
+    assert ("pairs green" in before, "pairs green" in after) == (True, False), report
+    assert report.count("warning: spare on host1") == 1, report
     await_blog_behind_all_proxies(bed)
     bed.do("host1", "docker unpause frozen")
     await_page(bed, 80, "blog", "frozen")

@@ -28,7 +28,7 @@ from .copies import explain_copies
 from .holds import list_ended_holds, report_holds_on_failure
 from .operations import ask_question
 from .options import CHANGING, exit_unless
-from .plan_warnings import announce_warnings, render_warnings
+from .plan_warnings import announce_warnings, list_move_warnings, render_warnings
 from .projects import UPDATE_HELP, Selection, choose_sources
 from .runner import TaskRun
 from .session import describe_current_run
@@ -135,7 +135,7 @@ class _ChangeDialogue:
         from overweave.cli.report.change_plan import render_applied_change
 
         self._run.print(render_applied_change(plan, self._run.session.fleet.names))
-        announce_warnings(self._run, self._list_warnings())
+        announce_warnings(self._run, [*self._list_warnings(), *list_move_warnings(plan)])
         self._is_announced = bool(list_docker_install_hosts(plan.steps))
 
     def _list_warnings(self) -> list[Finding]:
@@ -174,8 +174,9 @@ def report_plan(
 
     projects = planned.projects
     steps = render_change_plan(plan, run.session.fleet.names)
+    all_warnings = render_warnings([*warnings, *list_move_warnings(plan), *_list_notes(planned)])
     run.show(
-        Group(steps, *render_placements(projects), render_warnings([*warnings, *_list_notes(planned)])),
+        Group(steps, *render_placements(projects), all_warnings),
         data.plan(plan, findings=(*findings, *warnings), placements=placements_to_json(projects)),
     )
 

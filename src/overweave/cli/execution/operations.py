@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any, Generic
 
@@ -11,6 +12,7 @@ from rich.console import Group, RenderableType
 
 from overweave.cli.report.terminal import summarize
 from overweave.core.errors import Refused
+from overweave.core.findings import Severity
 from overweave.core.frozen import frozen
 from overweave.fleet.session import Session
 from overweave.operations.model import Details, Operation, Outcome, Proposal, Result
@@ -18,7 +20,7 @@ from overweave.operations.questions import Effect, Question
 from overweave.operations.run import run_operation
 from overweave.remote.steps import Plan
 
-from .plan_warnings import announce_warnings, render_warnings
+from .plan_warnings import announce_warnings, list_move_warnings, render_warnings
 from .runner import TaskRun
 from .session import confirm
 
@@ -117,18 +119,20 @@ class _TaskDialogue(Generic[Details]):
     after_showing: Callable[[Proposal[Details]], object]
 
     def show_proposal(self, proposal: Proposal[Details], new: Plan) -> None:
+        sentences = [*list_move_warnings(proposal.plan), *proposal.warnings]
         if self.run.session.is_dry_run:
-            shown = Group(self.render(proposal), render_warnings(proposal.warnings))
-            self.run.show(shown, self.to_json(proposal))
+            self.run.show(Group(self.render(proposal), render_warnings(sentences)), self.to_json(proposal))
+            self.after_showing(proposal)
         elif new:
-            self.run.print(self.render(proposal))
-            announce_warnings(self.run, proposal.warnings)
-        else:
-            return
-        self.after_showing(proposal)
+            warnings = [found for found in proposal.findings if found.severity is Severity.WARNING]
+            rest = replace(proposal, findings=[found for found in proposal.findings if found not in warnings])
+            self.run.print(self.render(rest))
+            announce_warnings(self.run, [*warnings, *sentences])
+            self.after_showing(rest)
 
     def show_further_steps(self, plan: Plan) -> None:
         self.run.print(render_brief_plan(self.run.session, plan))
+        announce_warnings(self.run, list_move_warnings(plan))
 
     def ask(self, question: Question) -> bool:
         return ask_question(self.run, question)

@@ -14,10 +14,19 @@ from overweave.core.printable import to_safe_line
 
 if TYPE_CHECKING:
     from overweave.core.findings import Finding
+    from overweave.remote.steps import Plan
 
     from .runner import TaskRun
 
 MAX_WARNING_LENGTH = 2000
+
+
+def list_move_warnings(plan: Plan) -> list[str]:
+    """Return what a plan's moves to a new network may leave for the user to do."""
+    from overweave.remote.steps.endpoints import DetachContainer
+
+    steps = (step for step in plan.steps if isinstance(step, DetachContainer) and step.warning)
+    return [*dict.fromkeys(step.warning for step in steps)]
 
 
 def announce_warnings(run: TaskRun, warnings: Sequence[Finding | str]) -> None:

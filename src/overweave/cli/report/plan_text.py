@@ -85,11 +85,6 @@ def _list_moved_running(plan: Plan) -> list[tuple[str, str]]:
     return [*dict.fromkeys((step.container, step.host) for step in steps)]
 
 
-def _list_move_warnings(plan: Plan) -> list[str]:
-    steps = (step for step in plan.steps if isinstance(step, DetachContainer) and step.warning)
-    return [*dict.fromkeys(step.warning for step in steps)]
-
-
 def _list_stage_titles(result: Plan) -> list[str]:
     """Return the titles for people. That of a wave has the names of all its services, and stages in a row
     share one."""
@@ -129,7 +124,6 @@ def render_plan_effects(result: Plan, *, brief: bool = False, max_stopped_length
             yield Text(f"{label}: {names or 'none'}", style="yellow" if names else "")
     if moving := [moved for moved in _list_moved_running(result) if moved not in stopped]:
         yield Text(f"{MOVED_RUNNING}: {summarize_containers(moving)}")
-    yield from (Text(f"warning: {warning}", style="yellow") for warning in _list_move_warnings(result))
     yield from (Text(sentence, style="bold") for sentence in describe_deleted(result))
     yield from access.list_changes(result)
     yield from cuts.render_cuts(result)
