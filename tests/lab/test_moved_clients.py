@@ -164,7 +164,7 @@ def check_external_network(bed):
             bed.do("host1", "docker network inspect -f '{{.Driver}} {{len .Labels}}' front") == "bridge 0\n"
         )
 
-    report = bed.fab(*adopt, "--yes", "--wait-lock=120").ok().out
+    report = bed.fab(*adopt, "--yes", "--wait-lock=120", environment={"OVERWEAVE_PROGRESS": ""}).ok().out
     before, _, after = report.partition("warning: brief on host1 may remember")
     assert ("pairs green" in before, "pairs green" in after) == (True, False), report
     assert report.count("warning: spare on host1") == 1, report
