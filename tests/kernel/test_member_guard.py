@@ -121,3 +121,14 @@ def test_nft_that_goes_with_the_tunnel_leaves_no_table_behind(host, peer):
     host.sh(f"echo nftables:amd64 wireguard-tools,nftables > {TUNNEL_PACKAGES_FILE}")
     assert host.sh(f"{GUARD} update; {GUARD} faults; nft list tables") == ""
     assert_guarded(host, peer)
+
+
+def test_ip_and_nft_inherit_no_lock(host):
+    """SELinux would log a denial for each call."""
+    for program in ("ip", "nft"):
+        script = f'#!/bin/sh\nls -l /proc/$$/fd >> /run/inherited\nexec {shutil.which(program)} "$@"\n'
+        (path := host.root / "run/bin" / program).write_text(script)
+        path.chmod(0o755)
+    host.sh("; ".join(f"PATH=/run/bin:$PATH {GUARD} {verb}" for verb in ("update", "check", "faults")))
+    inherited = host.sh("cat /run/inherited")
+    assert ("/run/bin/nft" in inherited, "overweave-guard/lock" in inherited) == (True, False)

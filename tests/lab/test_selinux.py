@@ -211,11 +211,13 @@ def reboot_hosts(shop):
 
 
 def require_no_other_denial(shop):
-    """Debian's policy denies its journal a few things."""
+    """Debian's policy denies its journal a few things, and the guard's `ip monitor` other namespaces."""
+    expected = r'name="file"|scontext=\S+:syslogd_t:|{ net_broadcast } .* comm="ip"'
     for machine in shop.machines:
         denials = machine.do(DENIALS).splitlines()
         assert any('comm="cat" name="file"' in line for line in denials)
-        assert not [line for line in denials if not re.search(r'name="file"|scontext=\S+:syslogd_t:', line)]
+        others = [line for line in denials if not re.search(expected, line)]
+        assert not others, "\n".join(others)
 
 
 STEPS = (

@@ -196,13 +196,16 @@ has_policies() {
   [ -e $state/policies ] && [ "$found" -ge "$(wc -l < $state/policies)" ]
 }
 
+# SELinux logs a denial for each `ip` and `nft` that inherits a lock's file. After `9>&-`, only the shell holds the lock.
 locked() ( # COMMAND…, with the settings of now
   flock 9
-  settings=''
-  ! is_on tunnel || settings=$(sh tunnel/routes.sh settings)
-  eval "subnet=''; $settings"
-  read_members
-  "$@"
+  {
+    settings=''
+    ! is_on tunnel || settings=$(sh tunnel/routes.sh settings)
+    eval "subnet=''; $settings"
+    read_members
+    "$@"
+  } 9>&-
 ) 9> $state/lock
 await_writer() { # Halfway through a change, the layers would look damaged.
   [ -e $state/lock ] || return 0
@@ -243,7 +246,7 @@ start() { # the PART whose copy of this script is to watch
   # Several units run this, and would each start the program.
   exec 8> $state/starting
   flock 8
-  locked write
+  locked write 8>&-
   # A watcher of an earlier version has left no note.
   if [ -e $state/watched ] || is_on tunnel; then stop; fi
   : > $state/watched
@@ -268,12 +271,12 @@ admit)
   ;;
 check)
   await_writer
-  has_table && [ ! -e "$state/$part.down" ] || echo table
-  has_policies && [ ! -e "$state/$part.down" ] || echo policies
+  has_table 9>&- && [ ! -e "$state/$part.down" ] || echo table
+  has_policies 9>&- && [ ! -e "$state/$part.down" ] || echo policies
   ;;
 faults)
   await_writer
-  for layer in table policies; do is_refused $layer || has_$layer || echo $layer; done
+  for layer in table policies; do is_refused $layer || has_$layer || echo $layer; done 9>&-
   if is_refused table && { is_refused policies || [ -s $state/shared ]; }; then echo open; fi
   ;;
 down)
@@ -295,6 +298,7 @@ watch)
   {
     # Not `monitor destroy tables`: an nft that also has the command `destroy` refuses that word here.
     nft monitor tables &
+    # SELinux may deny this one. A node that joins by hand then waits for the loop below.
     ip -family bridge monitor neigh all-nsid &
     # Single rules and policies change without a word to these.
     ! is_on tunnel || echo

@@ -99,14 +99,11 @@ detour() { # The first answer of the kernel that does not lead into the tunnel f
   lookups | sed 's/^/route get /' | ip -4 -o -batch - 2>&1 |
     grep -vE "^[0-9.]+ (from [0-9.]+ dev $name |dev $name (table $table )?src ($own|$inside) )" | head -n 1
 }
-lock() {
-  exec 9> /run/overweave-routes.write
+locked() ( # COMMAND. Only the shell holds the lock: SELinux logs a denial for each `ip` that inherits its file.
   flock 9
-}
-
-case $1 in
-set)
-  lock
+  "$@" 9>&-
+) 9> /run/overweave-routes.write
+replace_routes() {
   settings
   before=$(rules)
   cat > routes.conf.new
@@ -119,13 +116,16 @@ set)
   sh ./guard.sh update
   remove_others
   echo "$before" | grep -vxF "$(rules)" | grep . | change_rules delete
-  ;;
-up)
-  lock
+}
+restore_routes() {
   settings
   write
   remove_others
-  ;;
+}
+
+case $1 in
+set) locked replace_routes ;;
+up) locked restore_routes ;;
 check)
   settings
   ! detour | grep .

@@ -87,8 +87,8 @@ up)
   fi
   route
   # One at a time, whoever starts it.
-  flock -n /run/overweave-routes.watch sh ./routes.sh watch &
-  if has_names; then flock -n /run/overweave-tunnel.lock sh ./tunnel.sh watch & fi
+  flock -n -o /run/overweave-routes.watch sh ./routes.sh watch &
+  if has_names; then flock -n -o /run/overweave-tunnel.lock sh ./tunnel.sh watch & fi
   ;;
 down)
   if command -v iptables > /dev/null; then pass_on -D || true; fi
