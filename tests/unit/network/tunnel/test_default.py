@@ -11,7 +11,10 @@ from tests.golden.site import Site, SiteHost, inventory_of
 from tests.golden.test_plans import converge_site, deploy
 
 from overweave.checks.gather import gather_facts
-from overweave.checks.preflight.encryption import check_public_traffic_encrypted
+from overweave.checks.preflight.encryption import (
+    check_public_traffic_encrypted,
+    check_tunnel_before_public_address,
+)
 from overweave.cli.execution.fleet import load_fleet
 from overweave.cli.report.questions import format_question
 from overweave.core.declared_networks import COMPOSE_LABEL, DECLARED_NETWORK_LABEL, OVERLAY, WantedNetwork
@@ -22,7 +25,7 @@ from overweave.deploy.declared.spec import build_create_body
 from overweave.deploy.further_networks import are_networks_settled
 from overweave.inventory.load import parse_fleet
 from overweave.network.firewall.needs import FirewallNeeds
-from overweave.network.tunnel.default import needs_default_tunnel
+from overweave.network.tunnel.default import add_default_tunnel, needs_default_tunnel
 from overweave.operations.deploy import Deploy
 from overweave.operations.hosts import AddHosts, ReplaceHost
 from overweave.operations.questions import make_question
@@ -87,6 +90,13 @@ def test_new_fleet_with_a_public_address_gets_the_tunnel_unasked(backend, public
     assert list_hosts(plan, InstallTunnel) == HOSTS
     assert not make_question(plan)
     assert not any("not encrypted" in line for line in lines)
+
+
+@each_backend
+def test_run_that_has_brought_the_tunnel_passes_a_second_preflight(backend):
+    converge_site(site := make_site(backend | {"underlay": "wireguard"}))
+    facts = replace(site.facts(), fleet=add_default_tunnel(site.facts()))
+    assert not [*check_tunnel_before_public_address(facts)]
 
 
 @each_backend
