@@ -110,6 +110,16 @@ def test_logins_of_root_and_of_the_ssh_user_both_work(hosts, registry):
     app.up().ok()
 
 
+START_COUNTER = """\
+iptables -t mangle -N count; iptables -t mangle -A PREROUTING -i eth0 -j count
+for p in tcp udp; do iptables -t mangle -A count -p $p -m multiport --ports 2377,7946 -j RETURN; done
+iptables -t mangle -A count"""
+"""It counts all that arrives, except the swarm's Raft and gossip: those grow with the time of a run."""
+END_COUNTER = """\
+iptables -t mangle -vxnL count | awk 'END {print $2}'
+iptables -t mangle -D PREROUTING -i eth0 -j count; iptables -t mangle -F count; iptables -t mangle -X count"""
+
+
 @pytest.mark.parametrize(("builder", "others"), [(1, (2, 3)), (2, (1,))], ids=["overlay2", "containerd"])
 def test_change_of_one_line_sends_only_its_layer_to_the_other_hosts(hosts, builder, others):
     big = Project(hosts, f"big{builder}")
@@ -124,15 +134,13 @@ def test_change_of_one_line_sends_only_its_layer_to_the_other_hosts(hosts, build
     big.up(*big.place(api=builder)).ok()
     big.up(*big.place(api="".join(map(str, (builder, *others))))).ok()
 
-    def count_received():
-        return [int(big.on(n, "cat /sys/class/net/eth0/statistics/rx_bytes")) for n in others]
-
     big.write({"version": "2"})
-    before = count_received()
+    for number in others:
+        big.on(number, START_COUNTER)
     big.up().ok()
-    received = [after - earlier for earlier, after in zip(before, count_received(), strict=True)]
+    received = [int(big.on(number, END_COUNTER)) for number in others]
     print("bytes that the whole run has sent to the other hosts:", received)
-    assert max(received) < 1 << 20
+    assert 0 < min(received) <= max(received) < 1 << 20
     assert {*read_versions(big, builder, *others)} == {"2"}
     assert not json.loads(big.up("--json").ok().out)["changed"]
 
