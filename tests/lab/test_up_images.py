@@ -33,6 +33,42 @@ def read_versions(project, *numbers):
     return [project.on(n, "docker compose exec -T api cat /app/version").strip() for n in numbers]
 
 
+START_COUNTER = """\
+iptables -t mangle -N count; iptables -t mangle -A PREROUTING -i eth0 -j count
+for p in tcp udp; do iptables -t mangle -A count -p $p -m multiport --ports 2377,7946 -j RETURN; done
+iptables -t mangle -A count"""
+"""It counts all that arrives, except the swarm's Raft and gossip: those grow with the time of a run."""
+END_COUNTER = """\
+iptables -t mangle -vxnL count | awk 'END {print $2}'
+iptables -t mangle -D PREROUTING -i eth0 -j count; iptables -t mangle -F count; iptables -t mangle -X count"""
+
+
+@pytest.mark.parametrize(("builder", "others"), [(1, (2, 3)), (2, (1,))], ids=["overlay2", "containerd"])
+def test_change_of_one_line_sends_only_its_layer_to_the_other_hosts(hosts, builder, others):
+    """It comes first, because the check at the end of a run also probes the other tests' projects."""
+    big = Project(hosts, f"big{builder}")
+    dockerfile = "FROM IMAGE\nRUN head -c 200m /dev/urandom > /ballast\nCOPY version /app/\n"
+    big.write(
+        {
+            "compose.yaml": IDLE + "services: {api: {<<: *idle, build: .}}",
+            "Dockerfile": dockerfile.replace("200m", "200000000"),
+            "version": "1",
+        }
+    )
+    big.up(*big.place(api=builder)).ok()
+    big.up(*big.place(api="".join(map(str, (builder, *others))))).ok()
+
+    big.write({"version": "2"})
+    for number in others:
+        big.on(number, START_COUNTER)
+    big.up().ok()
+    received = [int(big.on(number, END_COUNTER)) for number in others]
+    print("bytes that the whole run has sent to the other hosts:", received)
+    assert 0 < min(received) <= max(received) < 1 << 20
+    assert {*read_versions(big, builder, *others)} == {"2"}
+    assert not json.loads(big.up("--json").ok().out)["changed"]
+
+
 def test_new_host_gets_the_image_that_runs_and_pull_gives_all_the_same(hosts, registry):
     shop, image = Project(hosts, "shop"), f"{registry.name}/api"
     shop.write({"compose.yaml": IDLE + f"services: {{api: {{<<: *idle, image: '{image}'}}}}"})
@@ -108,41 +144,6 @@ def test_logins_of_root_and_of_the_ssh_user_both_work(hosts, registry):
     app.on(1, f"echo '{other}' > ~ops/.docker/config.json; {registry.login}")
     app.write({"compose.yaml": IDLE + services.replace("pulled", "of-root")})
     app.up().ok()
-
-
-START_COUNTER = """\
-iptables -t mangle -N count; iptables -t mangle -A PREROUTING -i eth0 -j count
-for p in tcp udp; do iptables -t mangle -A count -p $p -m multiport --ports 2377,7946 -j RETURN; done
-iptables -t mangle -A count"""
-"""It counts all that arrives, except the swarm's Raft and gossip: those grow with the time of a run."""
-END_COUNTER = """\
-iptables -t mangle -vxnL count | awk 'END {print $2}'
-iptables -t mangle -D PREROUTING -i eth0 -j count; iptables -t mangle -F count; iptables -t mangle -X count"""
-
-
-@pytest.mark.parametrize(("builder", "others"), [(1, (2, 3)), (2, (1,))], ids=["overlay2", "containerd"])
-def test_change_of_one_line_sends_only_its_layer_to_the_other_hosts(hosts, builder, others):
-    big = Project(hosts, f"big{builder}")
-    dockerfile = "FROM IMAGE\nRUN head -c 200m /dev/urandom > /ballast\nCOPY version /app/\n"
-    big.write(
-        {
-            "compose.yaml": IDLE + "services: {api: {<<: *idle, build: .}}",
-            "Dockerfile": dockerfile.replace("200m", "200000000"),
-            "version": "1",
-        }
-    )
-    big.up(*big.place(api=builder)).ok()
-    big.up(*big.place(api="".join(map(str, (builder, *others))))).ok()
-
-    big.write({"version": "2"})
-    for number in others:
-        big.on(number, START_COUNTER)
-    big.up().ok()
-    received = [int(big.on(number, END_COUNTER)) for number in others]
-    print("bytes that the whole run has sent to the other hosts:", received)
-    assert 0 < min(received) <= max(received) < 1 << 20
-    assert {*read_versions(big, builder, *others)} == {"2"}
-    assert not json.loads(big.up("--json").ok().out)["changed"]
 
 
 OBSTACLES = """\
