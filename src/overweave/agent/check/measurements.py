@@ -199,6 +199,13 @@ def measure_egress_to_hosts(
             )
         host, probe, expected = answered[0]
         (answer,) = yield [_build_container_probe(namespace, probe)]
+    is_denied = find_denial and find_denial(probe.address, DISCARD_PORT)
+    if not answer.kind and probe.port not in (0, DISCARD_PORT) and not is_denied:
+        # The guard admits only the address that a host advertises, and masquerading may take another.
+        unguarded = probe._replace(port=DISCARD_PORT)
+        answers = yield [unguarded, _build_container_probe(namespace, unguarded)]
+        if answers[0].kind and answers[1].kind:
+            probe, (expected, answer) = unguarded, answers
     # Hosts behind different NAT routers may have the same address, and then this host answers itself.
     is_remote = expected.source != probe.address
     if masqueraded and is_remote and answer.ttl in INITIAL_TTLS and answer.ttl >= expected.ttl:
