@@ -47,7 +47,7 @@ while read -r line && [ ${#line} -gt 1 ]; do :; done
 export PGPASSWORD=$(cat $PASSWORD_FILE) PGCONNECT_TIMEOUT=2
 case $path in
 /add/*) body=$(psql -qc "create table if not exists orders (name text)" \\
-    -c "insert into orders values ('${path#/add/}')" && touch /uploads/${path#/add/}) ;;
+    -c "insert into orders values ('${path#/add/}')" && date > /uploads/${path#/add/}) ;;
 /list) body=$(psql -Atc "select name from orders" && ls /uploads) ;;
 /version) body=VERSION ;;
 *) body=$(psql -Atc "select 'ok'") ;;
