@@ -39,7 +39,7 @@ def check_tunnel_before_public_address(facts: FleetFacts) -> Iterator[Finding]:
     if not (facts.fleet.tunnel and facts.fleet.tunnel.is_default) or select_public_addresses(known):
         return
     for name in sorted(find_public_addresses(facts).keys() & known.keys()):
-        if (settings := facts.hosts[name].tunnel.settings) and known[name] == str(settings.address.ip):
+        if facts.hosts[name].tunnel.has_address(known[name]):
             continue  # It has joined inside the tunnel, earlier in this run.
         yield error(
             "tunnel.public",

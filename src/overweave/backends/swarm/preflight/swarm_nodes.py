@@ -188,7 +188,7 @@ def _format_family_change_hint(facts: FleetFacts, name: str, address: str) -> st
 def _owns_address(host: HostFacts, address: str) -> bool:
     """Return whether the address belongs to the host: on an interface, presumably on its NAT, or on its
     WireGuard tunnel, even while that is down."""
-    if host.tunnel.settings and str(host.tunnel.settings.address.ip) == address:
+    if host.tunnel.has_address(address):
         return True
     return host.interfaces.find_by_address(address) is not None or host.is_behind(address)
 

@@ -192,6 +192,10 @@ class TunnelFacts:
         """The parsed interface.conf, or None on a host without a tunnel."""
         return parse_interface_config(self.files.get(CONFIG, ""))
 
+    def has_address(self, address: str) -> bool:
+        """Return whether this is the host's address inside the tunnel, even while that is down."""
+        return self.settings is not None and str(self.settings.address.ip) == address
+
     @cached_property
     def entries(self) -> tuple[PeerEntry, ...]:
         """The peers that peers.conf lists."""
