@@ -130,28 +130,25 @@ def test_probes_beyond_batch_size_are_all_answered(spaces):
     assert kinds == ["reply", *["closed"] * 1499]
 
 
-def test_egress_probe_falls_back_to_ping_and_is_inconclusive_if_host_also_gets_no_reply(spaces):
-    def outcome():
-        hosts = f"[Host('b', '{spaces[TWO].address}', 7946, '{spaces[TWO].address}')]"
-        return evaluate_in_agent(
-            spaces[THREE], f"run_measurements([measure_egress_to_hosts('/run/netns/{ONE}', {hosts})])"
-        )[0][:2]
+def probe_egress(spaces, port):
+    hosts = f"[Host('b', '{spaces[TWO].address}', {port}, '{spaces[TWO].address}')]"
+    return evaluate_in_agent(
+        spaces[THREE], f"run_measurements([measure_egress_to_hosts('/run/netns/{ONE}', {hosts})])"
+    )[0][:2]
 
+
+def test_egress_probe_falls_back_to_ping_and_is_inconclusive_if_host_also_gets_no_reply(spaces):
     spaces[TWO].do("iptables", "-A", "INPUT", "-p", "tcp", "-j", "DROP")
-    assert outcome() == ["egress.fleet", ""]
+    assert probe_egress(spaces, 7946) == ["egress.fleet", ""]
     spaces[TWO].do("iptables", "-A", "INPUT", "-j", "DROP")
-    assert outcome() == ["egress.unmeasured", "its host itself gets no answer from b"]
+    assert probe_egress(spaces, 7946) == ["egress.unmeasured", "its host itself gets no answer from b"]
 
 
 def test_egress_passes_if_only_the_probed_port_is_closed_to_the_containers_address(spaces):
-    def find_problem():
-        hosts = f"[Host('b', '{spaces[TWO].address}', 9791, '{spaces[TWO].address}')]"
-        return evaluate_in_agent(
-            spaces[THREE], f"run_measurements([measure_egress_to_hosts('/run/netns/{ONE}', {hosts})])"
-        )[0][1]
-
     drop = ("iptables", "-A", "INPUT", "-s", spaces[ONE].address, "-j", "DROP", "-p", "tcp")
     spaces[TWO].do(*drop, "--dport", "9791")
-    assert find_problem() == ""
+    assert probe_egress(spaces, 9791)[1] == ""
     spaces[TWO].do(*drop)
-    assert find_problem() == f"no answer from {spaces[TWO].address}:9791, which its host reaches"
+    assert (
+        probe_egress(spaces, 9791)[1] == f"no answer from {spaces[TWO].address}:9791, which its host reaches"
+    )

@@ -199,8 +199,8 @@ def measure_egress_to_hosts(
             )
         host, probe, expected = answered[0]
         (answer,) = yield [_build_container_probe(namespace, probe)]
-    is_denied = find_denial and find_denial(probe.address, DISCARD_PORT)
-    if not answer.kind and probe.port not in (0, DISCARD_PORT) and not is_denied:
+    may_be_guarded = not answer.kind and probe.port not in (0, DISCARD_PORT)
+    if may_be_guarded and not (find_denial and find_denial(probe.address, DISCARD_PORT)):
         # The guard admits only the address that a host advertises, and masquerading may take another.
         unguarded = probe._replace(port=DISCARD_PORT)
         answers = yield [unguarded, _build_container_probe(namespace, unguarded)]
