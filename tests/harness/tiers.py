@@ -9,8 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.harness import ci_list, machine
+from tests.harness.engines import ENGINE_FOLDER
 
-from overweave.lab import image, packages, recipe, stand_ins
+from overweave.lab import engine_folders, image, packages, recipe, stand_ins
 
 SKIP_PREFIX = "this machine lacks "
 REQUIRE_ALL = "OVERWEAVE_REQUIRE_ALL"
@@ -65,7 +66,8 @@ def _build_images(tiers):
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         list(pool.map(lambda engine: image.ensure_engine_image(engine, print), engines))
     if ci_list.SMOKE in tiers:
-        stand_ins.ensure_profile_layers(ci_list.SMOKE_PROFILES, print)
+        programs = engine_folders.ensure_copy(ENGINE_FOLDER) if ENGINE_FOLDER else None
+        stand_ins.ensure_profile_layers(ci_list.SMOKE_PROFILES, print, programs)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -7,17 +7,16 @@ import shutil
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from tests.harness.engines import find_engine_program
 from tests.lab import variety
 from tests.lab.bed import OVERWEAVE, Bed
 from tests.lab.swarms import create_swarm_bed
 
 PLUGIN = "/usr/libexec/docker/cli-plugins/docker-compose"
-OTHER_COMPOSE = os.environ.get("OVERWEAVE_TEST_COMPOSE")
-"""A Compose program that replaces that of the hosts, such as the newest from conda-forge."""
-BUILDX = os.environ.get("OVERWEAVE_TEST_BUILDX")
+OTHER_COMPOSE = os.environ.get("OVERWEAVE_TEST_COMPOSE") or find_engine_program("docker-compose")
+"""A Compose program that replaces that of the hosts, whatever their engine."""
+BUILDX = os.environ.get("OVERWEAVE_TEST_BUILDX") or find_engine_program("docker-buildx")
 """A buildx program for the hosts, which have none."""
-DOCKERD = os.environ.get("OVERWEAVE_TEST_DOCKERD")
-"""An engine, such as Docker 29, for the hosts that are switched to the containerd store."""
 SERVER = """\
 x-server: &server
   image: IMAGE
@@ -39,8 +38,6 @@ def create_project_bed(engine, folder, like=()):
 def use_containerd_store(bed, name):
     """Switch a new host to Docker's other image store. That can't lie on the host's own overlay."""
     bed.do(name, f"docker save {bed.image} > /root/image.tar; systemctl stop docker docker.socket containerd")
-    for host in (host for host in bed.hosts if DOCKERD and host.name == name):
-        shutil.copy(DOCKERD, f"/proc/{host.pid}/root/usr/sbin/dockerd")
     bed.do(
         name,
         "mount -t tmpfs none /var/lib/containerd; mkdir -p /etc/docker; "

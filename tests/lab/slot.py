@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.harness.ci_list import count_boot
+from tests.harness.engines import choose_engines
 from tests.harness.second_try import boot_with_second_try
 
 from overweave.lab import Lab
@@ -65,6 +66,7 @@ def create_fresh_lab(
     """Create a lab. One of this name that a killed run left is removed first: the slot guarantees it is
     unused."""
     count_boot()
+    engines = choose_engines(engines, like)
     for lab in Lab.all():
         if lab.name == name:
             lab.down()

@@ -50,7 +50,7 @@ def test_nginx_reaches_the_remaining_replica_after_replace_host(site):
     start_with_a_replica_that_nginx_does_not_know(site)
     proxy = site.list_containers()["proxy@1"]
     bed.lab.host("host2").erase()
-    Lab.up(bed.lab.spec.name, hosts=3, subnet=bed.lab.spec.subnet, engines=[CURRENT])
+    Lab.up(bed.lab.spec.name, hosts=3)
     shutil.copy(bed.lab.known_hosts, bed.home / ".ssh/known_hosts")
     assert site.fetch_pages() == ["lost", "admin-1"]
 

@@ -94,7 +94,7 @@ def test_docker_is_installed_only_where_missing_and_kept_after_destroy(tmp_path)
 
         assert ALL_PAIRS_GREEN in bed.fab("add-host", "host3", INSTALL_DOCKER, "--yes").ok().out
         bed.lab.host("host3").erase()
-        Lab.up(NAME, hosts=3, subnet=SUBNET, engines=["28"], like=like)
+        Lab.up(NAME)
         shutil.copy(bed.lab.known_hosts, bed.home / ".ssh/known_hosts")
         assert ALL_PAIRS_GREEN in bed.fab("replace-host", "host3", INSTALL_DOCKER, "--yes").ok().out
 

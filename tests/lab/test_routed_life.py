@@ -186,7 +186,7 @@ def test_maintenance_tasks_succeed_on_routed_fleet(tmp_path):
         assert ALL_PAIRS_GREEN in bed.fab("add-host", "host3", "--yes").ok().out
         assert routed.get_container_address(bed, "host3", ANCHORS[1]).startswith("10.211.3.")
         bed.lab.host("host3").erase()
-        Lab.up(bed.lab.spec.name, hosts=3, subnet=bed.lab.spec.subnet, engines=[CURRENT] * 3)
+        Lab.up(bed.lab.spec.name, hosts=3)
         shutil.copy(bed.lab.known_hosts, bed.home / ".ssh/known_hosts")
         assert ALL_PAIRS_GREEN in bed.fab("replace-host", "host3", "--yes").ok().out
         # The machine that was replaced may come back with its slice.

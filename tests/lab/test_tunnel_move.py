@@ -194,7 +194,7 @@ def test_swarm_encrypted_after_deploy_allows_lowering_mtu_and_replacing_a_host(t
         assert ALL_PAIRS_GREEN in bed.deploy("--replace-network", "--mtu", "1420").ok().out
         assert "MTU" not in bed.fab("doctor").ok().out
         bed.lab.host("host3").erase()
-        Lab.up(name, hosts=3, subnet=subnet, engines=["28"])
+        Lab.up(name)
         shutil.copy(bed.lab.known_hosts, bed.home / ".ssh/known_hosts")
         assert re.search(NO_CLEARTEXT_PATTERN, bed.fab("replace-host", "host3", "--yes").ok().out)
         assert len(bed.do("host3", "docker node ls -q --filter role=manager").split()) == 3

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 
 import pytest
 from tests.lab.marks import CURRENT
 from tests.lab.private_registry import PASSWORD, USER, Registry
-from tests.lab.projects import Project, create_project_bed, use_containerd_store
+from tests.lab.projects import OTHER_COMPOSE, Project, create_project_bed, use_containerd_store
 
 pytestmark = pytest.mark.lab
 
@@ -193,7 +192,7 @@ def test_what_would_fail_is_refused_before_the_first_change(hosts):
         assert "admin calls web through port 8081 of its host" in site.up(*site.place(admin=2)).said
 
 
-@pytest.mark.skipif(not os.environ.get("OVERWEAVE_TEST_COMPOSE"), reason="it needs Compose 5")
+@pytest.mark.skipif(not OTHER_COMPOSE, reason="it needs Compose 5")
 def test_build_that_needs_buildx_is_refused_before_the_first_change(hosts):
     modern = Project(hosts, "modern")
     modern.write(

@@ -75,6 +75,16 @@ class LabHost:
         return self.spec.engine(self.number)
 
     @property
+    def given_engine(self) -> str:
+        """The host's entry of ``--engine``: its Docker variant, or the folder that its programs came from."""
+        return self.spec.get_given_engine(self.number)
+
+    @property
+    def programs(self) -> Path | None:
+        """The cache's folder with the programs that replace those of the host's image, if any do."""
+        return self.spec.get_programs(self.number)
+
+    @property
     def profiles(self) -> frozenset[str]:
         """The profiles that make the host resemble another system, such as ubuntu or rhel."""
         return self.spec.get_profiles(self.number)
@@ -150,7 +160,7 @@ class LabHost:
         """
         etc = self.folder / "upper/etc"
         shutil.rmtree(self.folder, ignore_errors=True)
-        for path in (etc / "ssh", self.folder / "work", self.folder / "root", self.folder / "docker"):
+        for path in (etc / "ssh", self.folder / "work", self.folder / "root", *self._stores):
             path.mkdir(parents=True)
         write_atomically(etc / "hostname", f"{self.name}\n")
         write_atomically(etc / "machine-id", f"{uuid.uuid4().hex}\n", 0o444)
@@ -196,8 +206,7 @@ class LabHost:
             *("--link-journal=no", "--capability=all", "--system-call-filter=add_key keyctl bpf"),
             # The clock is this machine's, and even a new time zone in a host would shift it.
             "--system-call-filter=~settimeofday clock_settime",
-            # overlay2 can't use another overlay as its upper layer.
-            f"--bind={self.folder / 'docker'}:/var/lib/docker",
+            *(f"--bind={store}:/var/lib/{store.name}" for store in self._stores),
             *([f"--bind-ro={installable}:{packages.MOUNT}"] if installable.is_dir() else []),
         )
         process.start_detached(
@@ -262,6 +271,13 @@ class LabHost:
     def _layers_file(self) -> Path:
         """The file that lists the overlayfs layers between the host's writable folder and its base image."""
         return self.folder / "layers"
+
+    @property
+    def _stores(self) -> list[Path]:
+        """The folders for images and containers, which the host finds in /var/lib. They lie outside of its
+        overlay, because an overlay can't be the upper layer of another."""
+        # Since Docker 29, a new host keeps its images in containerd.
+        return [self.folder / "docker", *([self.folder / "containerd"] if self.programs else [])]
 
     @property
     def _cgroup_folders(self) -> list[Path]:

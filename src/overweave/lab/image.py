@@ -49,11 +49,16 @@ class Image:
 
     def check_exists(self) -> None:
         """Check that the image is still in the cache, and raise `LabUnavailable` if it was removed."""
-        if not self.rootfs.is_dir():
-            raise LabUnavailable(
-                f"{self.folder} is gone, and the lab needs it",
-                hint="make the lab again: `overweave lab.down`, then `overweave lab.up`",
-            )
+        check_in_cache(self.folder, self.rootfs.name)
+
+
+def check_in_cache(folder: Path, part: str = "") -> None:
+    """Raise `LabUnavailable` if a lab's folder in the cache, or its subfolder ``part``, was removed."""
+    if not (folder / part).is_dir():
+        raise LabUnavailable(
+            f"{folder} is gone, and the lab needs it",
+            hint="make the lab again: `overweave lab.down`, then `overweave lab.up`",
+        )
 
 
 def merge_container_images(images: Iterable[Image]) -> Mapping[str, Path]:

@@ -15,7 +15,7 @@ from overweave.core.errors import LabUnavailable, UsageError
 from overweave.core.files import write_atomically
 from overweave.core.frozen import frozen
 
-from . import cgroups, image, network, packages, profiles, recipe, requirements, stand_ins
+from . import cgroups, engine_folders, image, network, packages, profiles, recipe, requirements, stand_ins
 from . import inventory as lab_inventory
 from .host import LabHost
 from .locking import locked
@@ -100,9 +100,9 @@ class Lab:
         and add missing ones.
 
         ``hosts`` is their number, and ``subnet`` an IPv4 range in CIDR form. ``engines`` are Docker variants
-        from `recipe.RECIPES`, and ``like`` has profiles of systems to imitate, such as ``ubuntu+cloud``; both
-        are assigned to the hosts round-robin. ``behind_nat`` is how many hosts, the last ones, have a NAT
-        router of their own.
+        from `recipe.RECIPES` or folders with Docker's programs, and ``like`` has profiles of systems to
+        imitate, such as ``ubuntu+cloud``; both are assigned to the hosts round-robin. ``behind_nat`` is how
+        many hosts, the last ones, have a NAT router of their own.
 
         Without these arguments an existing lab stays as it is. A new lab has 3 hosts, or one for each engine
         or profile, in the next free /24 of 10.96.0.0/16, with `recipe.DEFAULT_ENGINE`, or with
@@ -116,10 +116,9 @@ class Lab:
         check_lab_name(name)
         requested_subnet = None if subnet is None else parse_subnet(subnet)
         host_profiles = tuple(profiles.format_profiles(profiles.parse_profiles(text)) for text in like)
-        engine_names = tuple(engines) or (
-            profiles.PROFILE_ENGINE if host_profiles else recipe.DEFAULT_ENGINE,
-        )
-        building = None in [image.find_cached_image(engine) for engine in engine_names]
+        given_engines = tuple(map(engine_folders.parse_engine, engines))
+        engine_names = given_engines or (profiles.PROFILE_ENGINE if host_profiles else recipe.DEFAULT_ENGINE,)
+        building = None in [image.find_cached_image(recipe.get_variant(engine)) for engine in engine_names]
         profiles.check_engines(host_profiles, engine_names)
         requirements.check_lab_requirements(building=building)
         with _hold_lab_lock(name) as lock:
@@ -133,7 +132,7 @@ class Lab:
             else:
                 lab = cls(
                     grow_spec(
-                        existing_spec, hosts, tuple(engines), requested_subnet, behind_nat, host_profiles
+                        existing_spec, hosts, given_engines, requested_subnet, behind_nat, host_profiles
                     )
                 )
             with lab._roll_back_on_failure(existing_spec):
@@ -150,7 +149,8 @@ class Lab:
 
     def inventory(self) -> str:
         """Return an inventory for this lab as YAML text."""
-        folders = dict(zip(self.spec.engines, self.spec.images, strict=True))
+        variants = [recipe.get_variant(engine) for engine in self.spec.engines]
+        folders = dict(zip(variants, self.spec.images, strict=True))
         # The oldest first: an old engine's seccomp filter may block system calls of new programs.
         oldest_first = [image.Image(Path(folders[engine])) for engine in recipe.RECIPES if engine in folders]
         has_fresh_host = any("fresh" in host.profiles for host in self.hosts)
@@ -160,7 +160,7 @@ class Lab:
             hosts={host.name: host.address for host in self.hosts},
             key=self.key,
             known_hosts=self.known_hosts,
-            store=names.get(recipe.choose_store_kind(self.spec.engines), ""),
+            store=names.get(recipe.choose_store_kind(variants), ""),
             probe=names.get("busybox", ""),
             archives=images,
         )
@@ -184,7 +184,9 @@ class Lab:
         ``behind_nat`` has the numbers of the hosts that get a NAT router, and ``like`` the systems that hosts
         imitate, such as ``ubuntu+cloud``.
         """
-        images = tuple(str(image.ensure_engine_image(engine, progress).folder) for engine in engines)
+        variants = map(recipe.get_variant, engines)
+        images = tuple(str(image.ensure_engine_image(variant, progress).folder) for variant in variants)
+        programs = engine_folders.ensure_copies(engines)
         with locked(get_state_root() / "subnets.lock"):
             chosen_subnet = network.choose_free_subnet(subnet, [lab.spec.network for lab in cls.all()])
             spec = LabSpec(
@@ -196,6 +198,7 @@ class Lab:
                 cgroups.list_lab_cgroups(name),
                 behind_nat,
                 like,
+                programs,
             )
             if taken_names := network.find_name_conflicts(spec):
                 raise LabUnavailable(
@@ -221,9 +224,10 @@ class Lab:
             packages.ensure(progress)
         new_hosts = [host for host in stopped_hosts if not host.has_disk]
         layers = {
-            host.profiles: stand_ins.ensure_profile_layers(host.profiles, progress) for host in new_hosts
+            host.name: stand_ins.ensure_profile_layers(host.profiles, progress, host.programs)
+            for host in new_hosts
         }
-        _run_for_each_host(new_hosts, lambda host: host.prepare(public_key, layers[host.profiles]))
+        _run_for_each_host(new_hosts, lambda host: host.prepare(public_key, layers[host.name]))
         self._write_hosts_files()
         if stopped_hosts:
             progress(f"starting {len(stopped_hosts)} of {self.spec.count} hosts in {self.spec.subnet}")
@@ -349,6 +353,14 @@ def grow_spec(
         )
     for folder in existing.images:
         image.Image(Path(folder)).check_exists()
+    for engine, copy in zip(existing.engines, existing.programs, strict=False):
+        if copy and engines and engine_folders.compute_programs_key(Path(engine)) != Path(copy).name:
+            raise UsageError(
+                f"the programs in {engine} have changed since lab '{existing.name}' was made",
+                hint="run `overweave lab.down` first, or leave --engine out to keep the lab's programs",
+            )
+        if copy:
+            image.check_in_cache(Path(copy))
     grown_spec = replace(
         existing, count=count, behind_nat=(*existing.behind_nat, *select_nat_hosts(new_routers, count))
     )

@@ -65,6 +65,7 @@ class Layer:
     - ``fetch``: a shell script that runs next in the image, with network access.
     - ``script``: a shell script that runs last in the image, without network access.
     - ``archives``: a folder that both scripts find as /run/archives. Other content needs another name.
+    - ``hint``: what to do if the build fails.
     """
 
     name: str
@@ -72,6 +73,7 @@ class Layer:
     script: str
     files: Mapping[str, tuple[int, str]]
     archives: str = ""
+    hint: str = "this machine must reach a mirror of Debian, once"
 
 
 def ensure_layers(rootfs: Path, layers: Sequence[Layer], progress: Callable[[str], None]) -> list[Path]:
@@ -122,10 +124,7 @@ def _build(layer: Layer, below: Sequence[Path], folder: Path) -> None:
         )
         if not built.ok:
             end = "\n".join(f"    {line}" for line in (built.stderr or built.stdout).splitlines()[-10:])
-            raise LabUnavailable(
-                f"the layer {layer.name} could not be built:\n{end}",
-                hint="this machine must reach a mirror of Debian, once",
-            )
+            raise LabUnavailable(f"the layer {layer.name} could not be built:\n{end}", hint=layer.hint)
         shutil.rmtree(partial / "work")
         partial.rename(folder)
     finally:

@@ -7,6 +7,8 @@ from math import lcm
 
 from overweave.core.errors import UsageError
 
+from .recipe import get_variant
+
 SYSTEMS = ("debian", "ubuntu", "rhel")
 """The distribution profiles, of which a host has one. The first is the default."""
 
@@ -55,7 +57,7 @@ def check_engines(like: Sequence[str], engines: Sequence[str]) -> None:
             parse_profiles(like[index % len(like)]) & DISK_PROFILES,
             engines[index % len(engines)],
         )
-        if disk_profiles and engine != PROFILE_ENGINE:
+        if disk_profiles and get_variant(engine) != PROFILE_ENGINE:
             raise UsageError(
                 f"host{index + 1} can't be like {format_profiles(disk_profiles)} with the engine {engine}",
                 hint=f"leave --engine out, or give that host the engine {PROFILE_ENGINE}",

@@ -131,7 +131,7 @@ def wait_until_up(hosts: Sequence[LabHost], progress: Callable[[str], None]) -> 
                     if booting_host.has_engine
                     else "no engine"
                 )
-                kind = profiles.format_profiles(host.profiles) if host.profiles else host.engine
+                kind = profiles.format_profiles(host.profiles) if host.profiles else host.given_engine
                 progress(
                     f"{host.name} ({host.address}, {kind}) is up: "
                     f"ssh after {ssh_seconds[host.name]:.1f} s, {engine}"

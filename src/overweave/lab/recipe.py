@@ -151,6 +151,19 @@ RECIPES: Mapping[str, Recipe] = {
 
 DEFAULT_ENGINE = "20.10-consul"
 
+FOLDER_ENGINE = "28"
+"""The engine whose image lies below the programs of a folder."""
+
+
+def is_engine_folder(engine: str) -> bool:
+    """Return whether one of a lab's engines is a folder with Docker's programs, and not a name."""
+    return engine.startswith("/")
+
+
+def get_variant(engine: str) -> str:
+    """Return the key in `RECIPES` for one of a lab's engines, which may be a folder."""
+    return FOLDER_ENGINE if is_engine_folder(engine) else engine
+
 
 def choose_store_kind(engines: Sequence[str]) -> str:
     """Return "consul" or "etcd": the cluster store that all these Docker variants can use, preferably Consul,
@@ -164,6 +177,7 @@ def get_recipe(engine: str) -> Recipe:
     if engine not in RECIPES:
         raise UsageError(
             f"there is no engine '{engine}' for lab hosts",
-            hint=f"choose from {', '.join(RECIPES)}; separate several with commas",
+            hint=f"choose from {', '.join(RECIPES)}, or name a folder with dockerd; "
+            "separate several with commas",
         )
     return RECIPES[engine]

@@ -14,15 +14,15 @@ from overweave.core.files import write_atomically
 from overweave.core.frozen import frozen
 
 from . import profiles
-from .recipe import DEFAULT_ENGINE
+from .recipe import DEFAULT_ENGINE, get_variant
 
 SPEC_FILE = "lab.json"
 """The file that makes a folder a lab."""
 
-SPEC_VERSION = 4
+SPEC_VERSION = 5
 """The format version of lab.json. Version 1 had no number, and a single image for all hosts, with Debian 11.
-Version 2 had no hosts behind routers, and version 3 no profiles: each of these two is still written for the
-labs that it can describe."""
+Version 2 had no hosts behind routers, version 3 no profiles, and version 4 no engines from folders: each of
+these is still written for the labs that it can describe."""
 
 FIRST_HOST_OFFSET = 11
 """The offset of host1 in the subnet. This machine has offset 1."""
@@ -90,12 +90,13 @@ def parse_subnet(text: str) -> IPv4Network:
 class LabSpec:
     """The saved settings of a lab of local test hosts, from which all its names and addresses are derived.
 
-    - ``engines``: the Docker variants, which are assigned to the hosts round-robin.
+    - ``engines``: the Docker variants or folders of programs, which are assigned to the hosts round-robin.
     - ``count``: the number of hosts.
     - ``images``: the folders of the engines' base images in the cache.
     - ``cgroups``: the lab's folders in this machine's control groups.
     - ``behind_nat``: the numbers of the hosts that have a NAT router of their own.
     - ``profiles``: the systems to imitate (see `get_profiles`), which are also assigned round-robin.
+    - ``programs``: for each engine, the cache's copy of its folder, or "". Empty if no engine is a folder.
     """
 
     name: str
@@ -106,6 +107,7 @@ class LabSpec:
     cgroups: tuple[str, ...]
     behind_nat: tuple[int, ...] = ()
     profiles: tuple[str, ...] = ()
+    programs: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Raises `UsageError` if the subnet is too small for this number of hosts."""
@@ -178,9 +180,18 @@ class LabSpec:
         return self.home[2] if number in self.behind_nat else self.address(number)
 
     def engine(self, number: int) -> str:
-        """Return the name of the Docker variant that host ``number`` runs, such as ``28`` or
+        """Return the name of the Docker variant whose image host ``number`` has, such as ``28`` or
         ``20.10-consul``."""
+        return get_variant(self.get_given_engine(number))
+
+    def get_given_engine(self, number: int) -> str:
+        """Return a host's entry of ``--engine``: a Docker variant, or a folder."""
         return self.engines[(number - 1) % len(self.engines)]
+
+    def get_programs(self, number: int) -> Path | None:
+        """Return the cache's folder with the programs that replace those of a host's image, if any do."""
+        copy = self.programs and self.programs[(number - 1) % len(self.programs)]
+        return Path(copy) if copy else None
 
     def get_profiles(self, number: int) -> frozenset[str]:
         """Return a host's profiles, such as ``ubuntu`` and ``cloud``. A plain Debian host has none."""
@@ -212,7 +223,7 @@ class LabSpec:
         """Write the settings to the lab's lab.json, in the oldest version of the format that can hold
         them."""
         fields = {"version": SPEC_VERSION, **asdict(self)}
-        for newest in ("profiles", "behind_nat"):
+        for newest in ("programs", "profiles", "behind_nat"):
             if fields[newest]:
                 break
             del fields[newest]

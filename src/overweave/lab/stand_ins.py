@@ -7,7 +7,7 @@ from pathlib import Path
 
 from overweave.core.errors import LabUnavailable
 
-from . import image, layers, rsync_builds
+from . import engine_folders, image, layers, rsync_builds
 from .layers import Layer
 from .profiles import DISK_PROFILES, PROFILE_ENGINE
 
@@ -111,7 +111,8 @@ echo $gone > /run/gone
 apt install --reinstall --download-only 'docker.io={PROFILE_ENGINE}.*' \
 $(echo "$gone" | grep -vx docker-compose)
 """,
-    """\
+    engine_folders.INDEX_PACKAGE
+    + """\
 dpkg --purge $(cat /run/gone)
 groupdel docker
 find /etc/systemd/system -xtype l -delete
@@ -126,13 +127,7 @@ for archive in $mirror/archives/*.deb; do
     fi
     dpkg-deb -Zzstd -z1 --build "/tmp/$package" "$package.deb"
     rm -r "/tmp/$package" "$archive"
-    {
-        dpkg-deb --field "$package.deb"
-        echo "Filename: ./$package.deb"
-        echo "Size: $(stat -c %s "$package.deb")"
-        echo "SHA256: $(sha256sum "$package.deb" | cut -d ' ' -f 1)"
-        echo
-    } >> Packages
+    index_package "$package.deb"
 done
 echo 'deb [trusted=yes lang=none] file:/srv/engine ./' > /etc/apt/sources.list.d/engine.list
 """,
@@ -239,13 +234,20 @@ RSYNC_VERSIONS = {"ubuntu": ("3.2.7", "3.2.3"), "rhel": ("3.2.3", "3.2.7")}
 INSTALL_RSYNC = "dpkg --install $(find /run/archives -name 'rsync_*' -o -name 'libssl1*')\n"
 
 
-def ensure_profile_layers(host_profiles: frozenset[str], progress: Callable[[str], None]) -> list[Path]:
+def ensure_profile_layers(
+    host_profiles: frozenset[str], progress: Callable[[str], None], programs: Path | None = None
+) -> list[Path]:
     """Return the overlayfs layers that make a lab host imitate another system, such as Ubuntu or RHEL, the
-    topmost first. Builds the layers that are not cached."""
-    if not host_profiles & DISK_PROFILES:
+    topmost first. Builds the layers that are not cached.
+
+    ``programs`` is the cache's copy of a folder with Docker's programs, which become one of the layers.
+    """
+    if not (host_profiles & DISK_PROFILES or programs):
         return []
     # Debian's tools build the layers, so those that replace them come last.
     needed = [FRESH_LAYER] if "fresh" in host_profiles else []
+    if programs:
+        needed.append(engine_folders.make_layer(programs, fresh="fresh" in host_profiles))
     for system, programs, settings in (
         ("ubuntu", UBUNTU_PROGRAMS, UBUNTU_LAYER),
         ("rhel", RHEL_PROGRAMS, RHEL_LAYER),

@@ -43,7 +43,8 @@ def test_unknown_docker_version_for_lab_hosts_is_refused():
         get_recipe("1.9")
     assert str(caught.value) == (
         "there is no engine '1.9' for lab hosts\n"
-        "  -> choose from 20.10-consul, 20.10-etcd, 26, 28; separate several with commas"
+        "  -> choose from 20.10-consul, 20.10-etcd, 26, 28, or name a folder with dockerd; "
+        "separate several with commas"
     )
 
 

@@ -149,11 +149,11 @@ def test_legacy_lab_json_without_engines_is_read(state):
 
 
 def test_lab_json_of_newer_version_is_refused(state):
-    write_lab_json(state, version=5, name="longname")
+    write_lab_json(state, version=6, name="longname")
     with pytest.raises(LabUnavailable) as caught:
         Lab.load("longname")
     assert str(caught.value) == (
-        "lab 'longname' was made by a later Overweave: lab.json has version 5, not 4\n"
+        "lab 'longname' was made by a later Overweave: lab.json has version 6, not 5\n"
         "  -> use that version of Overweave, also to take the lab down"
     )
 

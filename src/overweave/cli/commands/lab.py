@@ -50,7 +50,8 @@ def _split_comma_values(values: list[str] | None) -> list[str]:
 @cluster_task(
     help=NAME_HELP
     | {
-        "engine": f"the hosts' Docker version: {', '.join(RECIPES)}. Several versions, separated by commas, "
+        "engine": f"the hosts' Docker version: {', '.join(RECIPES)}, or a folder with dockerd and "
+        "Docker's other programs, such as Docker's static download. Several, separated by commas, "
         f"are assigned to the hosts in turn (default: {DEFAULT_ENGINE})",
         "hosts": (
             "the number of hosts (default: an existing lab keeps its size, and a new lab gets 3 hosts, or "
@@ -118,9 +119,9 @@ def list_(c: FleetContext) -> None:
         for host in lab.hosts:
             address = f"{host.address} (its router)" if host.behind_nat else host.address
             engine = (
-                f"{host.engine}, like {profiles.format_profiles(host.profiles)}"
+                f"{host.given_engine}, like {profiles.format_profiles(host.profiles)}"
                 if host.profiles
-                else host.engine
+                else host.given_engine
             )
             table.add_row(lab.name, host.name, engine, address, "on" if host.running else "OFF")
     terminal.console().print(table)
