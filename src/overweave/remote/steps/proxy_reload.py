@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from overweave.agent.model.programs import RELOAD_SIGNALS
-from overweave.core.command import change_script
+from overweave.core.command import Command, change_script
 from overweave.core.protocols import call_ignoring_404
 
 from .context import StepContext
@@ -14,6 +14,15 @@ find_masters() {
   if [ "$(cat "/proc/$1/comm" 2> /dev/null)" = "$program" ]; then echo "$1"; return; fi
   for child in $(list_children "$1"); do find_masters "$child"; done
 }
+is_listening() {
+  sockets=$(cat "/proc/$1"/net/tcp* 2> /dev/null | awk '$4 == "0A" { print "socket:[" $10 "]" }')
+  [ -n "$sockets" ] && readlink "/proc/$1"/fd/* 2> /dev/null | grep -qxF "$sockets"
+}
+# A new child proves nothing: HAProxy forks before it reads its settings, and Apache whenever it is busy.
+has_reloaded() {
+  for worker in $workers; do ! is_listening "$worker" || return 1; done
+  list_children "$1" | grep -qvxF "$workers"
+}
 reload() {
   workers=$(list_children "$1")
   [ -n "$workers" ] || return 1
@@ -22,7 +31,7 @@ reload() {
     kill -s "$signal" "$1" || return 1
     for look in 1 2 3 4 5; do
       sleep 0.3
-      list_children "$1" | grep -qvxF "$workers" && return 0
+      has_reloaded "$1" && return 0
     done
   done
   return 1
@@ -37,9 +46,13 @@ echo reloaded
 """
 
 
+def make_reload_command(program: str, pid: int) -> Command:
+    """Return the command that reloads a proxy at or below a process, and says so if that has worked."""
+    return change_script(_RELOAD, str(pid), program, RELOAD_SIGNALS[program])
+
+
 def reload_proxy(context: StepContext, host: str, container: str, program: str, pid: int) -> None:
-    """Reload a container's proxy, at or below the process ``pid``. One that gets no new workers restarts."""
-    script = change_script(_RELOAD, str(pid), program, RELOAD_SIGNALS[program])
-    if context.do(host, script).stdout.strip() != "reloaded":
+    """Reload a container's proxy, at or below the process ``pid``. One whose old workers go on restarts."""
+    if context.do(host, make_reload_command(program, pid)).stdout.strip() != "reloaded":
         context.progress(host, f"{container} restarts, because it does not reload")
         call_ignoring_404(context.engine(host).restart_container, container)
