@@ -13,6 +13,7 @@ from overweave.projects.data.listing import plan_pruning
 pytestmark = pytest.mark.kernel
 NOTES = {"/app/notes.sqlite": "rows"}
 SCRATCH = {"/tmp/upload": "x", "/run/app.pid": "1", "/app/__pycache__/app.pyc": "x"}
+STOCK = {"/opt/bitnami/nginx/conf/nginx.conf": "rendered"}
 STARTS_FIRST = {"deploy": {"update_config": {"order": "start-first"}}}
 
 
@@ -96,14 +97,21 @@ def test_dependant_follows_a_restart_in_place_once(shop):
     assert not shop.type("up").plan
 
 
-def test_service_with_only_scratch_files_is_replaced_and_leaves_nothing(shop):
-    before = shop.begin(SCRATCH)
+@pytest.mark.parametrize("written", [SCRATCH, STOCK])
+def test_service_with_only_scratch_or_stock_files_is_replaced_and_leaves_nothing(shop, written):
+    before = shop.begin(written)
     shop.edit("2")
     shop.type("up")
     assert shop.list_apps() != before
-    shop.list_apps()[0].written |= SCRATCH
+    shop.list_apps()[0].written |= written
     shop.type("drain a")
     assert not any(host.engine.volumes for host in shop.hosts)
+
+
+def test_stock_files_are_rescued_beside_others(shop):
+    shop.begin(NOTES | STOCK)
+    shop.type("drain a")
+    assert shop.list_rescued() == [("a", NOTES | STOCK)]
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from overweave.agent.project.containers.written_files import SCRATCH
+from overweave.agent.project.containers.written_files import SCRATCH, has_own_files
 
 
 @pytest.mark.parametrize(
@@ -19,6 +19,8 @@ from overweave.agent.project.containers.written_files import SCRATCH
         "/tmp/hsperfdata_root/1",
         "/supervisord.log",
         "/usr/sbin/docker-init",
+        "/var/lib/postgresql/.psql_history",
+        "/root/.rediscli_history",
     ],
 )
 def test_what_stateless_images_write_is_scratch(path):
@@ -29,6 +31,7 @@ def test_what_stateless_images_write_is_scratch(path):
     "path",
     [
         "/app/notes.sqlite",
+        "/app/.order_history",
         "/app/leveldb/000003.log",
         "/app/templates/index.html",
         "/app/catalog/items.json",
@@ -40,3 +43,33 @@ def test_what_stateless_images_write_is_scratch(path):
 )
 def test_anything_else_is_data(path):
     assert not SCRATCH.search(path)
+
+
+AUTOSAVE = "/config/caddy/autosave.json"
+LINUXSERVER = {"Labels": {"build_version": "Linuxserver.io version:- 1.2-ls3 Build-date:- 2027-01-01"}}
+
+
+@pytest.mark.parametrize(
+    ("entry", "paths", "is_writer"),
+    [
+        (
+            {"Command": "caddy run --config /a --adapter caddyfile"},
+            f"{AUTOSAVE} /data/caddy/instance.uuid",
+            False,
+        ),
+        ({"Command": "/bin/caddy docker-proxy"}, AUTOSAVE, False),
+        ({"Command": "caddy run --resume"}, AUTOSAVE, True),
+        ({"Command": "caddy run -er"}, AUTOSAVE, True),
+        ({"Command": "/start.sh"}, AUTOSAVE, True),
+        ({"Command": "caddy run"}, f"{AUTOSAVE} /data/caddy/pki/authorities/local/root.key", True),
+        (LINUXSERVER, "/etc/passwd /etc/passwd- /etc/group", False),
+        (LINUXSERVER, "/etc/passwd /etc/shadow", True),
+        ({}, "/etc/passwd", True),
+        ({}, "/usr/local/etc/php/conf.d/redis-session.ini", False),
+        ({}, "/opt/bitnami/postgresql/conf/pg_hba.conf", False),
+        ({}, "/opt/bitnami/redis/etc/redis.conf", True),
+        ({}, "/opt/bitnami/nginx/conf/bitnami/certs/server.key", True),
+    ],
+)
+def test_what_a_stock_image_writes_at_each_start_makes_no_writer(entry, paths, is_writer):
+    assert has_own_files(entry, paths.split()) == is_writer

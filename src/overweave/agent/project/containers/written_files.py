@@ -11,13 +11,14 @@ import stat
 from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
 from overweave.agent.linux.mounts import list_mounts
+from overweave.agent.model.stock_files import is_stock_file
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.state import get_label, get_name
 from overweave.agent.runtime.engine import EngineClient, EngineError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
 Copied = Mapping[str, Sequence[str]]
 """By service, the paths in its containers to which Compose copies configs and secrets."""
@@ -26,7 +27,9 @@ SCRATCH = re.compile(
     r"^/(dev|proc|sys)/|^/(\.dockerenv|etc/(hosts|hostname|mtab|resolv\.conf)|(usr/)?sbin/docker-init)$"
     # Temporary files, caches and logs.
     r"|^/(var/)?(run|lock)/|/(te?mp|\.?cache|\.npm|__pycache__|logs?)/|\.(pid|lock|sock|pyc)$"
-    r"|(^/[^/]+|/(access|error))\.log$|/\.(ba|a)?sh_history$"
+    r"|(^/[^/]+|/(access|error))\.log$"
+    # What a visit with `exec` leaves.
+    r"|/\.((ba|a|z)?sh|psql|mysql|mariadb|sqlite|rediscli|valkeycli|python|node_repl)_history$|/\.lesshst$"
     # The stock nginx writes these when it starts.
     r"|^/etc/nginx/conf\.d/[^/]+\.conf$"
 )
@@ -37,8 +40,8 @@ ATTEMPTS = 3
 
 
 def list_written_files(engine: EngineClient, entry: Any, copied: Copied) -> list[str]:
-    """Return the paths of the files that a listed container has added or changed, without scratch files.
-    Raises `Failure`.
+    """Return the paths of the files that a listed container has added or changed, without scratch files;
+    none if its image has written them all. Raises `Failure`.
 
     The engine reads the folders of the whole image for that, so ask only for a container that is about to go.
     """
@@ -46,11 +49,17 @@ def list_written_files(engine: EngineClient, entry: Any, copied: Copied) -> list
     folders = {posixpath.dirname(change["Path"]) for change in changes}
     present = {change["Path"] for change in changes if change["Kind"] != DELETED}
     paths = [path for path in present - folders if not SCRATCH.search(path)]
-    if not (paths and (container := engine.get(f"/containers/{entry['Id']}/json"))):
+    if not (has_own_files(entry, paths) and (container := engine.get(f"/containers/{entry['Id']}/json"))):
         return []
     given = {*_list_mount_points(container), *copied.get(get_label(entry, "service"), ())}
     root = _find_root(container)
-    return sorted(p for p in paths if given.isdisjoint((p, *list_parents(p))) and _may_be_file(root, p))
+    files = sorted(p for p in paths if given.isdisjoint((p, *list_parents(p))) and _may_be_file(root, p))
+    return sorted(files, key=lambda path: is_stock_file(path, entry)) if has_own_files(entry, files) else []
+
+
+def has_own_files(entry: Any, paths: Iterable[str]) -> bool:
+    """Return whether a listed container's successor would lack any of these files."""
+    return not all(is_stock_file(path, entry) for path in paths)
 
 
 def survey_written_files(project: HostProject, services: Sequence[str], copied: Copied) -> dict[str, str]:

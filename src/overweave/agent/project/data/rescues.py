@@ -12,7 +12,12 @@ from overweave.agent.model.placement import Rescue
 from overweave.agent.project.base.frames import CHUNK_BYTES, NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import HostProject, run_program, start_program
 from overweave.agent.project.base.state import LABEL, get_label, get_name, parse_time
-from overweave.agent.project.containers.written_files import Copied, list_parents, list_written_files
+from overweave.agent.project.containers.written_files import (
+    Copied,
+    has_own_files,
+    list_parents,
+    list_written_files,
+)
 from overweave.agent.runtime.engine import EngineClient
 
 from .placing import measure_size
@@ -72,29 +77,30 @@ def copy_written_files(engine: EngineClient, entry: Any, copied: Copied) -> str:
     run_program(failure, "docker", "volume", "create", *labels, volume)
     folder = engine.get(f"/volumes/{volume}")["Mountpoint"]
     try:
-        has_files, linked = _unpack_export(failure, entry["Id"], paths, folder)
+        files, linked = _unpack_export(failure, entry["Id"], paths, folder)
         if linked:
-            has_files, _ = _unpack_export(failure, entry["Id"], [*paths, *linked], folder)
+            files, _ = _unpack_export(failure, entry["Id"], [*paths, *linked], folder)
         run_program(failure, "sync", "-f", folder)
     except Failure as e:
         run_program("", "docker", "volume", "rm", volume)
         hint = f"it was not removed. Make room there, or give its files up with `docker rm -f {name}`"
         raise Failure(failure, str(e.args[-1]), hint) from e
-    if not has_files:
-        run_program("", "docker", "volume", "rm", volume)
-    return volume if has_files else ""
+    if has_own_files(entry, files):
+        return volume
+    run_program("", "docker", "volume", "rm", volume)
+    return ""
 
 
 def _unpack_export(
     failure: str, container_id: str, paths: Collection[str], folder: str
-) -> tuple[bool, set[str]]:
-    """Unpack these files of a container, with their folders. Return whether there was any, and the other
+) -> tuple[list[str], set[str]]:
+    """Unpack these files of a container, with their folders. Return the regular ones, and the other
     files to which some are hard links, so that those were left out.
 
     Unlike `docker cp`, an export needs none of the container's mounts, which may be broken.
     """
     wanted = {_normalise(name) for path in paths for name in (path, *list_parents(path))}
-    has_files, linked, damage = False, set(), ""
+    files, linked, damage = [], set(), ""
     unpack = ("tar", "--numeric-owner", "--xattrs", "--xattrs-include=user.*", "-xpf", "-", "-C", folder)
     with contextlib.ExitStack() as stack:
         tar = stack.enter_context(start_program(failure, *unpack, stdin=subprocess.PIPE))
@@ -108,7 +114,7 @@ def _unpack_export(
                         if member.islnk() and _normalise(member.linkname) not in wanted:
                             linked.add(f"/{member.linkname}")
                         elif not member.isdev():
-                            has_files |= member.isfile()
+                            files += [f"/{_normalise(member.name)}"] * member.isfile()
                             target.addfile(member, source.extractfile(member) if member.isfile() else None)
             except tarfile.TarError as e:
                 damage = str(e)  # Docker's own error says more, if it has one.
@@ -116,7 +122,7 @@ def _unpack_export(
                 pass
         if damage:
             raise Failure(failure, damage)
-    return has_files, linked
+    return files, linked
 
 
 def _normalise(path: str) -> str:
