@@ -66,6 +66,19 @@ def test_apache_with_an_interpreter_is_an_application(start, library, proxy):
     assert ClientJudge({}.get).find_proxy([start("apache2", library=library)]) == proxy
 
 
+@pytest.mark.parametrize(
+    ("program", "library", "proxy"),
+    [
+        ("openresty", "libluajit-5.1.so.2", "openresty"),
+        ("openresty-debug", "libluajit-5.1.so.2", "openresty-debug"),
+        ("openresty", "libperl.so.5.36", ""),
+        ("nginx", "libluajit-5.1.so.2", ""),
+    ],
+)
+def test_only_openresty_has_lua_without_being_an_application(start, program, library, proxy):
+    assert ClientJudge({}.get).find_proxy([start(program, library=library)]) == proxy
+
+
 def test_namespace_with_a_container_that_can_not_be_seen_is_no_proxy(start):
     assert ClientJudge({}.get).find_proxy([start("nginx"), Tenant("", "", 0)]) == ""
 

@@ -20,7 +20,9 @@ NEW_SERVICE = """\
 """
 RENDER = """\
 #!/bin/sh -e
-if [ "$1" = nginx ] && [ -f /template ]; then sed "s/@WORD@/$WORD/" /template > /etc/nginx/nginx.conf; fi
+if [ "$1" = nginx ] && [ -f /template ]; then
+  sed "s/@WORD@/$WORD/; s/@HOST@/$VIRTUAL_HOST/" /template > /etc/nginx/nginx.conf
+fi
 exec "$@"
 """
 """Like the entry point of nginx's own image, it renders templates only for nginx itself."""
@@ -42,7 +44,9 @@ services:
   templated:
     <<: *proxy
     command: [nginx, -g, daemon off;]
-    environment: {{WORD: "${{WORD}}"}}
+    environment: {{WORD: "${{WORD}}", VIRTUAL_HOST: shop.example}}
+    cap_drop: [ALL]
+    cap_add: [CHOWN, DAC_OVERRIDE, SETGID, SETUID]
     volumes: ["./template:/template", "logs:/var/log/nginx"]
   scripted:
     <<: *proxy
@@ -65,7 +69,7 @@ configs: {{haproxy: {{file: haproxy.cfg}}}}
 """
 FILES = {
     ".env": "WORD=listen\n",
-    "template": "events {}\nhttp { server { @WORD@ 80; } }\n",
+    "template": "events {}\nhttp { server { server_name @HOST@; @WORD@ 80; } }\n",
     "nginx/nginx.conf": "events {}\nhttp { include /etc/nginx/*.site; }\n",
     "nginx/a.site": "server { listen 80; }\n",
     "haproxy.cfg": "listen site\n bind :80\n server local 127.0.0.1:81\n",

@@ -34,6 +34,13 @@ INTERPRETERS = re.compile(rb"/(lib|mod_)(php|python|perl|ruby|luajit|wsgi)[^/\n]
 """The libraries with which a proxy runs an application in its own process."""
 
 
+def has_interpreter(program: str, maps: bytes) -> bool:
+    """Return whether a proxy's process has loaded one of the `INTERPRETERS`, given its memory's ``maps``.
+    OpenResty links LuaJIT whatever its settings are."""
+    found = {language for _, language in INTERPRETERS.findall(maps)}
+    return bool(found - {b"luajit"} if program.startswith("openresty") else found)
+
+
 def recognize_proxy(programs: Collection[str]) -> str:
     """Return the name of the proxy among the programs of a network namespace; "" if anything else there may
     call a service. A detour would hold for that, too."""

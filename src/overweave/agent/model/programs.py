@@ -28,9 +28,10 @@ PROGRAMS = (
     Program(TRAEFIK, ("traefik",), prefix="traefik."),
     Program(CADDY, ("caddy",), prefix="caddy"),
     Program(NGINX_PROXY, ("nginx",), variables=("VIRTUAL_HOST", "VIRTUAL_HOST_MULTIPORTS")),
+    Program("acme-companion", variables=("LETSENCRYPT_HOST",)),
     Program("prometheus", prefix="prometheus"),
     Program("nginx", ("nginx", "nginx-debug"), reload_signal="HUP"),
-    Program("openresty", ("openresty",), reload_signal="HUP"),
+    Program("openresty", ("openresty", "openresty-debug"), reload_signal="HUP"),
     Program("angie", ("angie",), reload_signal="HUP"),
     Program("haproxy", ("haproxy",), reload_signal="USR2"),
     Program(
@@ -45,3 +46,6 @@ ROUTERS = {p.name: p for p in PROGRAMS if p.processes and (p.prefix or p.variabl
 """The proxies that find their services by themselves."""
 LABEL_PREFIXES = {program.name: program.prefix for program in PROGRAMS if program.prefix}
 ROUTE_PREFIXES = tuple(program.prefix for program in ROUTERS.values() if program.prefix)
+DISCOVERY_VARIABLES = tuple(name for program in PROGRAMS for name in program.variables)
+UNLISTED_LABELS = {"traefik.enable": "false"}
+"""Without these, Traefik may route to any container, by default or by the labels of its image."""

@@ -36,8 +36,9 @@ def _make_apache_checker(control: str) -> Checker:
     return Checker(launchers, "-t", (control, "-t"), complaint)
 
 
+NGINX_PROCESSES = ("nginx", "nginx-debug", "angie", "openresty", "openresty-debug")
 CHECKERS = {
-    **{name: _make_nginx_checker(name) for name in ("nginx", "nginx-debug", "angie", "openresty")},
+    **{name: _make_nginx_checker(name) for name in NGINX_PROCESSES},
     "haproxy": Checker(
         ("haproxy",),
         "-c",
@@ -55,7 +56,7 @@ CHECKERS = {
     "apache2": _make_apache_checker("apache2ctl"),
 }
 """By the proxy's name among the `PROXY_PROCESSES`."""
-SERVING_OPTIONS = ("--watch", "--environ", "--resume")
+SERVING_OPTIONS = ("--watch", "--environ", "--resume", "-w", "-e", "-r")
 """Caddy's test rejects these."""
 UNKNOWN_NAME = re.compile(r"""(?:host not found in [a-z ]*"|could not resolve address ')([\w.-]+)""")
 BAD_SYNTAX = re.compile(
@@ -99,7 +100,22 @@ def choose_probe(program: str, entry_point: Sequence[str], command: Sequence[str
         return Probe(words[:1], words[1:], is_like_start=True)
     if words := _turn_into_test(checker, command):
         return Probe(entry_point, words, is_like_start=True)
+    if _passes_options_on(entry_point, command) and not checker.verb:
+        return Probe(entry_point, _add_option(command, checker.option), is_like_start=True)
     return Probe([checker.usual_test[0]], [*checker.usual_test[1:]], is_like_start=False)
+
+
+def _passes_options_on(entry_point: Sequence[str], command: Sequence[str]) -> bool:
+    """Return whether a command has only the proxy's options, before which an official image's script puts the
+    program."""
+    script = posixpath.basename(entry_point[-1]) if entry_point else ""
+    return script == "docker-entrypoint.sh" and bool(command) and command[0].startswith("-")
+
+
+def _add_option(words: Sequence[str], option: str) -> list[str]:
+    """Return a command with a further option. HAProxy takes all words after `--` for files."""
+    end = words.index("--") if "--" in words else len(words)
+    return [*words[:end], option, *words[end:]]
 
 
 def _turn_into_test(checker: Checker, words: Sequence[str]) -> list[str]:
@@ -107,7 +123,7 @@ def _turn_into_test(checker: Checker, words: Sequence[str]) -> list[str]:
     if not words or posixpath.basename(words[0]) not in checker.launchers:
         return []
     if not checker.verb:
-        return [*words, checker.option]
+        return _add_option(words, checker.option)
     rest = [word for word in words[2:] if word not in SERVING_OPTIONS]
     return [words[0], checker.option, *rest] if checker.verb in words[1:2] else []
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from overweave.agent.model.detours import BYSTANDERS, INTERPRETERS, recognize_proxy
+from overweave.agent.model.detours import BYSTANDERS, has_interpreter, recognize_proxy
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.programs import PROXY_PROCESSES
 
@@ -79,7 +79,8 @@ class ClientJudge:
             is_proxy = name in PROXY_PROCESSES
             # A worker has the libraries of its master.
             is_master = is_proxy and found.get(parent) != name
-            if not (is_proxy or BYSTANDERS.fullmatch(name)) or (is_master and _may_run_application(pid)):
+            is_known = is_proxy or BYSTANDERS.fullmatch(name)
+            if not is_known or (is_master and _may_run_application(pid, name)):
                 return ""
             found[pid] = name
             pending += self._list_children(pid)
@@ -105,9 +106,9 @@ def _read_process(pid: int) -> Process | None:
     return None if state == b"Z" else Process(pid, int(parent), name.decode(errors="replace"))
 
 
-def _may_run_application(pid: int) -> bool:
+def _may_run_application(pid: int, program: str) -> bool:
     try:
         with open(f"/proc/{pid}/maps", "rb") as file:
-            return bool(INTERPRETERS.search(file.read()))
+            return has_interpreter(program, file.read())
     except OSError:
         return True

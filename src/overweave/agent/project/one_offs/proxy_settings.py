@@ -1,7 +1,7 @@
 """Lets a proxy test its new settings in a container that is thrown away, while the proxy itself runs on.
 
 That container belongs to no service. It has no published port, no alias, no label of the user's, no socket of
-the host, and no mount to which it can write.
+the host, no mount to which it can write, and no variable by which another proxy would find it.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import json
 import os
 from typing import TYPE_CHECKING, Any, TypedDict
 
+from overweave.agent.model.programs import DISCOVERY_VARIABLES, UNLISTED_LABELS
 from overweave.agent.model.proxy_checkers import (
     FAILED_WRITE,
     UNKNOWN_NAME,
@@ -32,8 +33,9 @@ if TYPE_CHECKING:
 
 TRIAL_SECONDS, MAX_TRIALS, MAX_LINES = 30, 5, 10
 KEPT_SETTINGS = (
-    *("environment", "secrets", "configs", "tmpfs", "working_dir", "user", "group_add", "platform"),
-    *("cap_drop", "security_opt", "userns_mode", "ulimits", "dns", "dns_opt", "dns_search"),
+    *("secrets", "configs", "tmpfs", "working_dir", "platform", "dns", "dns_opt", "dns_search"),
+    *("user", "group_add", "umask", "cap_add", "cap_drop", "security_opt", "userns_mode", "runtime"),
+    *("ulimits", "sysctls"),
 )
 STAND_IN_ADDRESS = "127.0.0.1"
 PROBE = "probe"
@@ -106,7 +108,8 @@ class _Tester:
         order, body = self._order, model.get("services", {}).get(self._order["service"])
         if not (body and image and (image := inspect_image(self._project, image).id)):
             return Trial()
-        probe = choose_probe(order["program"], *self._read_program(body, image))
+        defaults = self._project.engine.get(f"/images/{image}/json").get("Config") or {}
+        probe = choose_probe(order["program"], *_read_program(body, defaults))
         mounts = [found for mount in body.get("volumes") or () for found in self._copy_mount(model, mount)]
         wanted = [model["networks"][key]["name"] for key in body.get("networks") or ()]
         networks = [name for name in wanted if self._project.engine.get(f"/networks/{name}")]
@@ -115,7 +118,7 @@ class _Tester:
             probe.is_like_start and order["knows_files"] and has_all_mounts and not self._staged.notes
         )
         sees_names = order["knows_names"] and bool(wanted) and networks == wanted and not body.get("links")
-        document = _describe_probe(model, body, probe, image, mounts, networks)
+        document = _describe_file(model, describe_probe(body, defaults, probe), image, mounts, networks)
         awaited: set[str] = set()
         for _ in range(MAX_TRIALS):
             stand_ins = (f"{name}:{STAND_IN_ADDRESS}" for name in sorted(awaited))
@@ -130,14 +133,6 @@ class _Tester:
                 return Trial(not status, complaint, probe.is_like_start, is_faithful)
             awaited.update(names, order["coming"])
         return Trial()
-
-    def _read_program(self, body: Any, image: str) -> tuple[list[str], list[str]]:
-        """Return the entry point and the command that Docker would give to a service."""
-        config = self._project.engine.get(f"/images/{image}/json").get("Config") or {}
-        entry_point, command = ([*map(_escape, config.get(key) or ())] for key in ("Entrypoint", "Cmd"))
-        if body.get("entrypoint") is not None:
-            entry_point, command = body["entrypoint"], []
-        return entry_point, body.get("command") or command
 
     def _copy_mount(self, model: Any, mount: Any) -> Iterator[dict[str, Any]]:
         """Yield a read-only mount of the same files, if they exist. Docker must not make, fill or relabel
@@ -169,19 +164,40 @@ class _Tester:
             run_program("", "docker", "rm", "--force", "--volumes", self._container)
 
 
-def _describe_probe(
-    model: Any, body: Any, probe: Probe, image: str, mounts: Sequence[Any], networks: Sequence[str]
-) -> dict[str, Any]:
-    """Return the Compose file for the test of a service with this ``body``."""
-    service = {
+def _read_program(body: Any, defaults: Any) -> tuple[list[str], list[str]]:
+    """Return the entry point and the command that Docker would give to a service."""
+    entry_point, command = ([*map(_escape, defaults.get(key) or ())] for key in ("Entrypoint", "Cmd"))
+    if body.get("entrypoint") is not None:
+        entry_point, command = body["entrypoint"], []
+    return entry_point, body.get("command") or command
+
+
+def describe_probe(body: Any, defaults: Any, probe: Probe) -> dict[str, Any]:
+    """Return the settings with which a service's test runs, given the ``defaults`` of its image."""
+    own = body.get("environment") or {}
+    inherited = dict(_escape(line).split("=", 1) for line in defaults.get("Env") or () if "=" in line)
+    values = {**inherited, **own}
+    hidden = {name: values[name] for name in DISCOVERY_VARIABLES if values.get(name)}
+    # The engine's clients must not see these, but a template may need them. An image's can only be emptied.
+    environment = {name: value for name, value in own.items() if name not in hidden}
+    environment.update(dict.fromkeys(hidden.keys() & inherited.keys(), ""))
+    launcher = ["env", *map("=".join, hidden.items())] if hidden else []
+    return {
         **{key: body[key] for key in KEPT_SETTINGS if key in body},
-        **({"networks": networks} if networks else {"network_mode": "none"}),
-        "image": image,
-        "entrypoint": probe.entry_point,
+        "environment": environment,
+        "labels": UNLISTED_LABELS,
+        "entrypoint": [*launcher, *probe.entry_point],
         "command": probe.command,
-        "volumes": mounts,
         "healthcheck": {"disable": True},
     }
+
+
+def _describe_file(
+    model: Any, settings: Mapping[str, Any], image: str, mounts: Sequence[Any], networks: Sequence[str]
+) -> dict[str, Any]:
+    """Return the Compose file for a test with these ``settings``."""
+    attachment = {"networks": networks} if networks else {"network_mode": "none"}
+    service = {**settings, **attachment, "image": image, "volumes": mounts}
     return {
         "services": {PROBE: service},
         "networks": {name: {"external": True} for name in networks},
