@@ -13,6 +13,7 @@ from overweave.agent.model.probe_messages import ProbeSettings
 from overweave.agent.model.records import Target
 from overweave.agent.model.routed_config import BRIDGE
 from overweave.checks.check.causes.search import CauseSearch
+from overweave.checks.check.overlays import OverlayPaths
 from overweave.checks.check.verdict import iter_probe_findings
 from overweave.checks.probing.check_probes import ProbeOutcome
 
@@ -87,7 +88,7 @@ def find_cause(site, checks, targets=()):
     agents = Agents(site)
     probed = agents.probe(checks.partition(".")[0], targets)
     (failed,) = (result for result in probed.results if result.problem and result.check in checks.split())
-    cause = CauseSearch(agents, [failed], probed).find_cause(failed)
+    cause = CauseSearch(agents, [failed], probed, OverlayPaths()).find_cause(failed)
     return f"{cause.host}: {cause.seen}" if cause else ""
 
 

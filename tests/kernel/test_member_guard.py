@@ -7,9 +7,10 @@ from posixpath import dirname
 
 import pytest
 from tests.kernel.namespaces import Namespace, assert_arrives, assert_dropped
+from tests.kernel.overlay_hosts import LAYOUTS
 from tests.kernel.test_tunnel_guard import LAYER_REMOVALS
 
-from overweave.core.render import read_bundled_script
+from overweave.network.guard_script import render_guard_script
 from overweave.remote.facts.installed.guard import Members
 from overweave.remote.packages import TUNNEL_PACKAGES_FILE
 
@@ -18,9 +19,9 @@ OWN, MEMBER, STRANGER = "192.0.2.1", "192.0.2.2", "192.0.2.9"
 OWN6, MEMBER6, STRANGER6 = "2001:db8::1", "2001:db8::2", "2001:db8::9"
 GUARD = "sh /run/guard/guard.sh"
 ADD_OVERLAY = f"""\
-mkdir -p /run/docker/netns; touch /run/docker/netns/1-abc; unshare --net=/run/docker/netns/1-abc true
-ip link add vx-001 netns /run/docker/netns/1-abc type vxlan id 4097 dstport 4790
-nsenter --net=/run/docker/netns/1-abc bridge fdb add 02:42:0a:00:00:09 dev vx-001 dst {STRANGER} self"""
+mkdir -p $(dirname $space); touch $space; unshare --net=$space true
+ip link add vx-001 netns $space type vxlan id 4097 dstport 4790 proxy
+nsenter --net=$space bridge fdb add 02:42:0a:00:00:09 dev vx-001 dst {STRANGER} self"""
 
 
 @pytest.fixture
@@ -32,7 +33,7 @@ def host(stack, peer):
     host.sh("mkdir /run/guard /run/overweave-guard /run/bin")
     members = Members(frozenset({"udp/4789", "tcp/9790"}), frozenset({OWN, MEMBER, MEMBER6}))
     (host.root / "run/guard/members").write_text(members.text())
-    (host.root / "run/guard/guard.sh").write_text(read_bundled_script("network/guard/guard.sh"))
+    (host.root / "run/guard/guard.sh").write_text(render_guard_script())
     return host
 
 
@@ -85,8 +86,9 @@ def test_host_without_any_layer_says_so_and_goes_on(host, peer):
 
 
 @pytest.mark.parametrize(("state", "is_admitted"), [("permanent", True), ("dynamic", False)])
-def test_node_that_the_engine_sends_to_is_admitted(host, peer, state, is_admitted):
-    host.sh(f"{ADD_OVERLAY} {state}; {GUARD} update")
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_node_that_the_engine_sends_to_is_admitted(host, peer, layout, state, is_admitted):
+    host.sh(f"space={LAYOUTS[layout]}; {ADD_OVERLAY} {state}; {GUARD} update")
     assert_arrives(peer, host, OWN, 4789, STRANGER, expected=is_admitted)
 
 

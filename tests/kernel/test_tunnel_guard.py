@@ -11,6 +11,7 @@ import pytest
 from tests.kernel.namespaces import ARRIVAL_SECONDS, Namespace, assert_arrives, assert_dropped, send_datagram
 
 from overweave.core.render import read_bundled_script
+from overweave.network.guard_script import render_guard_script
 
 pytestmark = pytest.mark.kernel
 OWN, PEER, ROUTER, OWN_INSIDE, PEER_INSIDE = "192.0.2.1", "192.0.2.2", "192.0.2.9", "10.64.0.1", "10.64.0.2"
@@ -59,7 +60,7 @@ def host(stack, peer):
         one.sh(f"ip address add {outside}/24 dev eth0; ip address add {inside}/24 dev overweave0")
     peer.sh(f"ip address add {ROUTER}/24 dev eth0")
     scripts = {
-        "guard.sh": read_bundled_script("network/guard/guard.sh"),
+        "guard.sh": render_guard_script(),
         "routes.sh": read_bundled_script("network/tunnel/tunnel-routes.sh"),
     }
     host.sh("mkdir /run/tunnel")

@@ -77,6 +77,9 @@ class CannedFactsHost:
     def _namespaces(self, namespace_query, journal):
         mark = namespace_query.words[4]
         parts = ("host 1", LINKS, "[]", "[]", "[]")
+        if getattr(self.engine, "there", None):
+            port = json.dumps([{"ifname": "veth0", "linkinfo": {"info_kind": "veth"}}])
+            parts += (f"overlay/0-{OVERLAY_ID} 2\nof {OVERLAY_ID}", port, "[]", "[]", "[]")
         stdout = "".join(f"{part}\n{mark}\n" for part in parts)
         return CommandResult(namespace_query, 0, stdout, ""), CommandResult(journal, 0, "", "")
 

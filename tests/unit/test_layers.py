@@ -30,7 +30,9 @@ LAYERS = (
 )
 """Bottom to top: a folder imports from those below it, and never from one beside it."""
 FLEET_ORDER = "session layers converge address_use fault places interface step_context networks network_gaps"
-NETWORK_ORDER = "underlay engines planning base_backend driver units required_ports tunnel firewall guard"
+NETWORK_ORDER = (
+    "underlay engines planning base_backend driver units guard_script required_ports tunnel firewall guard"
+)
 CHECKS_ORDER = (
     "probing preflight status gather gather_details traffic_stops doctor proof validate check watch"
 )

@@ -33,10 +33,10 @@ remove() { # container|network|service NAME NOTE
   done
 }
 remove_namespaces() { # NOTE: those of overlays that are gone. An engine that stops together with its store leaves them
-  networks=$(timeout 60 docker network ls -q) || return
-  for space in /var/run/docker/netns/*-*; do
-    made "@$(stat -c %Y "$space")" "$1" || continue
-    case $networks in *"${space##*-}"*) continue ;; esac
+  networks=$(timeout 60 docker network ls -q --no-trunc) || return
+  find_overlay_namespaces | while read -r space id; do
+    [ "$id" ] && made "@$(stat -c %Y "$space")" "$1" || continue
+    case $networks in *"$id"*) continue ;; esac
     links=$(nsenter --net="$space" ip -o link show type veth) && [ ! "$links" ] || continue
     # The kernel frees a namespace late, and until then its device blocks the VNI.
     nsenter --net="$space" ip -o link show type vxlan | sed 's/^[0-9]*: \([^:@]*\).*/link del \1/' |

@@ -85,7 +85,7 @@ def build_write_record_command(record: UndoRecord) -> Change:
         record.kind,
         "".join(
             read_bundled_script(f"remote/{name}.sh")
-            for name in ("swarm-address", "restore-names", "undo-made", "take-back")
+            for name in ("swarm-address", "overlay-namespaces", "restore-names", "undo-made", "take-back")
         ),
         UNIT,
         UNIT_LINK,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import glob
 import socket
 from typing import TYPE_CHECKING
 
@@ -106,9 +105,9 @@ class CheckRequestHandler(CheckRequests):
     def hops(self) -> list[Hop]:
         return self._capture.read_hops()
 
-    def watch_counters(self, patterns: Sequence[str]) -> None:
+    def watch_counters(self, paths: Sequence[str]) -> None:
         self._watches = {}
-        for path in {HOST_NAMESPACE, *(path for pattern in patterns for path in glob.glob(pattern))}:
+        for path in {HOST_NAMESPACE, *paths}:
             with contextlib.suppress(OSError):
                 self._watches[path] = NamespaceWatch(path)
 

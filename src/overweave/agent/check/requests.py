@@ -87,8 +87,8 @@ class CheckRequests(ABC):
         neither the container nor docker-proxy."""
 
     @abstractmethod
-    def watch_counters(self, patterns: Sequence[str]) -> None:
-        """Note the counters of the host's namespace, and of those whose paths match the patterns."""
+    def watch_counters(self, paths: Sequence[str]) -> None:
+        """Note the counters of the host's namespace, and of those at ``paths``."""
 
     @abstractmethod
     def read_namespaces(self) -> dict[str, object]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import glob
 import socket
 from typing import TYPE_CHECKING
 
@@ -27,7 +26,6 @@ from .syn import ACK, RUN_ID_MASK, SYN
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-OVERLAY_NAMESPACE_GLOB = "/var/run/docker/netns/*-*"
 SEQUENCE_OFFSET, ACK_NUMBER_OFFSET = 4, 8
 """Offsets in a TCP header."""
 INNER_TCP_OFFSETS = {ETHER_IPV4: 50, ETHER_IPV6: 70}
@@ -47,7 +45,7 @@ def compute_trace_sequence(run: int, trace: int) -> int:
 class HopCapture:
     """A packet capture that shows how far the SYN probes with the id ``run``, and their replies, travel.
 
-    It covers all interfaces in the network namespaces of the host, of Docker's overlays, and at ``paths``.
+    It covers all interfaces in the host's network namespace, and in those at ``paths``.
     """
 
     def __init__(self, run: int, paths: Iterable[str]) -> None:
@@ -62,7 +60,7 @@ class HopCapture:
             for protocol, start in ((TCP, 0), *((UDP, start) for start in INNER_TCP_OFFSETS.values()))
             for field in (SEQUENCE_OFFSET, ACK_NUMBER_OFFSET)
         ]
-        for path in {HOST_NAMESPACE, *glob.glob(OVERLAY_NAMESPACE_GLOB), *paths}:
+        for path in {HOST_NAMESPACE, *paths}:
             with contextlib.suppress(OSError), enter_namespace(path):
                 self._sockets[path] = open_hop_socket(*filters)
 

@@ -26,7 +26,6 @@ from overweave.remote.facts.base.parsing import normalize_ipv4
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.net.namespaces import belongs_to_overlay
 from overweave.remote.facts.store.records import NODES_PREFIX, EndpointRecord
 from overweave.remote.steps import (
     LeaveNetwork,
@@ -293,7 +292,7 @@ def plan_vtep_entry_removal(live: Live, address: str, reason: str) -> list[Repai
     networks = live.networks.values()
     for host, host_state in live.hosts.items():
         for name, namespace in host_state.docker.items():
-            network = next((n.name for n in networks if belongs_to_overlay(name, n.id)), name)
+            network = next((n.name for n in networks if namespace.belongs_to(n.id)), name)
             for device in namespace.vxlans():
                 fdb = [
                     f

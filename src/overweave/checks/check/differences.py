@@ -13,9 +13,9 @@ from overweave.core.printable import to_safe_line
 from overweave.fleet.session import Session
 from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.net import network_state
-from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER
 
 from .failures import Failure
+from .overlays import OverlayPaths
 
 MAX_REFERENCES, MAX_DIFFERENCES = 2, 8
 """With how many working namespaces one is compared, and how many differences a failure gets."""
@@ -25,12 +25,12 @@ MAX_REFERENCES, MAX_DIFFERENCES = 2, 8
 class ComparedNamespace:
     """A network namespace whose state is compared with others to explain a failure.
 
-    - ``pattern``: a glob for its path; empty for the host's own namespace.
+    - ``path``: its path; empty for the host's own namespace.
     - ``title``: its name in reports.
     """
 
     host: str
-    pattern: str
+    path: str
     title: str
 
 
@@ -51,7 +51,7 @@ class NamespaceComparison:
 
 
 def find_state_differences(
-    session: Session, failures: Sequence[Failure], endpoints: Mapping[str, Endpoint]
+    session: Session, failures: Sequence[Failure], endpoints: Mapping[str, Endpoint], overlays: OverlayPaths
 ) -> list[tuple[str, ...]]:
     """Return, for each failure, how the network state of the suspected containers and hosts differs from that
     of working ones, the likeliest causes first."""
@@ -62,7 +62,7 @@ def find_state_differences(
         (_get_container_namespace(end), end.network_id) for end in endpoints.values()
     )
     compared = [
-        list(_plan_comparisons(f, entries, working, networks_by_container))
+        list(_plan_comparisons(f, entries, working, networks_by_container, overlays))
         for f, entries in zip(failures, suspects, strict=True)
     ]
     spaces = {
@@ -75,7 +75,7 @@ def find_state_differences(
 
     def read_host_states(host: str) -> dict[ComparedNamespace, list[str]]:
         """Read the network state of each compared namespace on one host, as lines of text."""
-        questions = {space: network_state.question(space.pattern) for space in by_host[host]}
+        questions = {space: network_state.question(space.path) for space in by_host[host]}
         answers = ask_all(session.hosts[host], *questions.values())
         return {space: answers[question] for space, question in questions.items()}
 
@@ -108,6 +108,7 @@ def _plan_comparisons(
     suspects: Sequence[Endpoint],
     working: Sequence[Endpoint],
     networks_by_container: Mapping[ComparedNamespace, Sequence[str]],
+    overlays: OverlayPaths,
 ) -> Iterator[NamespaceComparison]:
     """Yield the network namespaces to compare in order to explain a failure. For each suspect endpoint,
     the namespaces of its container, overlay and host are paired, where relevant, with those of ``working``
@@ -131,13 +132,11 @@ def _plan_comparisons(
         on_other_hosts = [e for e in closest_first if e.host not in failure.hosts] or [
             e for e in closest_first if e.host != end.host
         ]
-        if kind == PEERS:
-            yield NamespaceComparison(
-                _get_overlay_namespace(end),
-                _pick_references(
-                    _get_overlay_namespace(e) for e in on_other_hosts if e.network_id == end.network_id
-                ),
+        if kind == PEERS and (own := _find_overlay_namespace(end, overlays)):
+            others = (
+                _find_overlay_namespace(e, overlays) for e in on_other_hosts if e.network_id == end.network_id
             )
+            yield NamespaceComparison(own, _pick_references(filter(None, others)))
         # A host forwards the overlay's packets in VXLAN, and treats those of all containers alike.
         is_single_container = kind in (PEERS, NAMES, POLICY) and subject is not None and subject.container
         line_filter = (
@@ -152,11 +151,10 @@ def _get_container_namespace(end: Endpoint) -> ComparedNamespace:
     return ComparedNamespace(end.host, end.namespace, f"in {end.container} ({end.host})")
 
 
-def _get_overlay_namespace(end: Endpoint) -> ComparedNamespace:
+def _find_overlay_namespace(end: Endpoint, overlays: OverlayPaths) -> ComparedNamespace | None:
     """Return the network namespace that Docker keeps for the endpoint's overlay on the endpoint's host."""
-    return ComparedNamespace(
-        end.host, f"{DOCKER_NETNS_FOLDER}/*-{end.network_id[:8]}*", f"in network {end.network} on {end.host}"
-    )
+    path = overlays.find_path(end.host, end)
+    return ComparedNamespace(end.host, path, f"in network {end.network} on {end.host}") if path else None
 
 
 def _get_host_namespace(end: Endpoint) -> ComparedNamespace:

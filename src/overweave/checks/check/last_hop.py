@@ -13,11 +13,12 @@ from overweave.agent.probe.sender import Probe
 from overweave.checks.probing.check_agents import CheckAgents, generate_sequence_base
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
-from overweave.remote.facts.net.namespaces import belongs_to_overlay
+
+from .overlays import OverlayPaths
 
 
 def capture_hops(
-    agents: CheckAgents, results: Sequence[Result], endpoints: Mapping[str, Endpoint]
+    agents: CheckAgents, results: Sequence[Result], endpoints: Mapping[str, Endpoint], overlays: OverlayPaths
 ) -> dict[Result, dict[str, list[Hop]]]:
     """Resend each failed SYN, and return where each host saw it. Pass at most 16 results."""
     traced = [result for result in results if result.port and not result.protocol]
@@ -30,7 +31,7 @@ def capture_hops(
         (r.source_host, _rebuild_probe(r, endpoints, compute_trace_sequence(sequence_base, n)))
         for n, r in enumerate(traced)
     )
-    namespaces = {host: namespaces_by_host.get(host, []) for host in hosts}
+    namespaces = {host: [*namespaces_by_host.get(host, ()), *overlays.list_paths(host)] for host in hosts}
     agents.call_each(namespaces, CheckRequests.capture, sequence_base)
     agents.call_each(probes, CheckRequests.resend)
     hops_by_host = agents.call(hosts, CheckRequests.hops)
@@ -63,25 +64,28 @@ def order_hops(result: Result, hops_by_host: Mapping[str, Sequence[Hop]]) -> lis
 
 
 def describe_last_hop(
-    result: Result, hops_by_host: Mapping[str, Sequence[Hop]], endpoints: Mapping[str, Endpoint]
+    result: Result,
+    hops_by_host: Mapping[str, Sequence[Hop]],
+    endpoints: Mapping[str, Endpoint],
+    overlays: OverlayPaths,
 ) -> str:
     """Say where a SYN or its answer was last seen."""
     for host, hop in order_hops(result, hops_by_host)[-1:]:
         verb = "leaving" if hop.outgoing else "entering"
-        place = describe_namespace(hop.namespace, host, _get_probe_endpoints(result, endpoints))
+        place = describe_namespace(hop.namespace, host, _get_probe_endpoints(result, endpoints), overlays)
         vxlan = " in VXLAN" if hop.in_vxlan else ""
         packet = "the answer" if hop.reply else "the SYN"
         return f"{packet} was last seen{vxlan} {verb} {to_safe_line(hop.interface, 20)} {place}"
     return f"the SYN does not leave the network stack of {result.source or result.source_host}"
 
 
-def describe_namespace(path: str, host: str, ends: Sequence[Endpoint]) -> str:
+def describe_namespace(path: str, host: str, ends: Sequence[Endpoint], overlays: OverlayPaths) -> str:
     """Return a phrase that locates a network namespace, such as "in web (host1)", using the probe's
     endpoints."""
     name = PurePosixPath(path).name
     for end in ends:
         if (end.host, end.namespace) == (host, path):
             return f"in {end.container} ({host})"
-        if belongs_to_overlay(name, end.network_id):
+        if path == overlays.find_path(host, end):
             return f"in the namespace of network {end.network} on {host}"
     return f"in namespace {to_safe_line(name, 30)} on {host}" if path else f"on {host}"

@@ -51,6 +51,7 @@ from .closed_ports import ClosedPorts
 from .differences import find_state_differences
 from .diverted_ports import mark_diverted_ports
 from .failures import IPVS_CHECK, Failure, attach_likely_cause, group_failures
+from .overlays import locate_overlays
 from .reach import build_reach_matrix
 from .verdict import (
     CheckVerdict,
@@ -198,7 +199,8 @@ def _explain_failures(
     session.progress("", Activity("following the probes that failed, and comparing their ends with others"))
     endpoints = {endpoint.id: endpoint for endpoint in probed.endpoints}
     lost = [f.results[0] for f in failure_groups if f.check not in (FORBIDDEN, ISOLATED)]
-    search = CauseSearch(agents, lost, probed)
+    overlays = locate_overlays(session, {endpoint.host for endpoint in probed.endpoints} - agents.lost.keys())
+    search = CauseSearch(agents, lost, probed, overlays)
     return [
         replace(
             failure,
@@ -207,7 +209,7 @@ def _explain_failures(
             differences=state_differences,
         )
         for failure, state_differences in zip(
-            failure_groups, find_state_differences(session, failure_groups, endpoints), strict=True
+            failure_groups, find_state_differences(session, failure_groups, endpoints, overlays), strict=True
         )
     ]
 

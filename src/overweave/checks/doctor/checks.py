@@ -34,6 +34,7 @@ CHECKS: tuple[Check, ...] = (
     engines.check_engines_running,
     engines.check_storage_drivers,
     engines.check_stuck_threads,
+    forwarding.check_namespaces_found,
     forwarding.check_vxlan_devices_up,
     forwarding.check_forwarding_entries,
     endpoints.check_duplicate_addresses,

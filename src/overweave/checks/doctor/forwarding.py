@@ -27,10 +27,12 @@ from overweave.fleet.fault import Fault
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.places import ContainerPlace, Places
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER, Link, Namespace, find_newest_namespace
+from overweave.remote.facts.net.namespaces import Link, Namespace, find_newest_namespace
+from overweave.remote.facts.net.overlay_namespaces import report_unseen_namespace
 from overweave.remote.facts.store.records import NetworkRecord
 from overweave.remote.gossip.islands import find_unseen_peers
 from overweave.remote.steps import FdbRepair, RepairFdb
+from overweave.remote.steps.base import abbreviate_names
 
 DEVICE_DOWN_IMPACT = "its containers reach no other host"
 MISSING_FDB_IMPACT = "packets for it go nowhere (moby#35807)"
@@ -77,11 +79,23 @@ def check_vxlan_devices_up(live: Live, places: Places) -> Iterator[Fault]:
             for namespace, device, _ in _iter_vxlan_devices(network, live, host):
                 if not device.up:
                     message = f"vxlan device {device.name} of {network.name} is down"
-                    command = (
-                        f"nsenter --net={DOCKER_NETNS_FOLDER}/{namespace.name} ip link set {device.name} up"
-                    )
+                    command = f"nsenter --net={namespace.path} ip link set {device.name} up"
                     fix = f"`{command}` on the host; then `overweave repair` restores its neighbour entries"
                     yield Fault(error("vxlan.down", message, matters=DEVICE_DOWN_IMPACT, fix=fix, host=host))
+
+
+def check_namespaces_found(live: Live, places: Places) -> Iterator[Fault]:
+    """Report each host with containers on an overlay whose namespace was not found, since the other checks
+    are blind there."""
+    for host, live_host in live.hosts.items():
+        in_use = {a.network for a in live_host.attachments or () if a.running and a.endpoint}
+        unseen = [
+            network.name
+            for network in live.networks.values()
+            if network.id in in_use and not find_newest_namespace(live_host.docker, network.id)
+        ]
+        if unseen and (engine := live.facts.engines.get(host)):
+            yield Fault(report_unseen_namespace(host, abbreviate_names(unseen), engine.version))
 
 
 def plan_missing_entries(

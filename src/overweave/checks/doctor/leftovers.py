@@ -14,12 +14,7 @@ from overweave.fleet.fault import Fault
 from overweave.fleet.places import Places
 from overweave.network.underlay.addresses import get_vxlan_port
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.net.namespaces import (
-    DOCKER_NETNS_FOLDER,
-    Link,
-    belongs_to_overlay,
-    find_newest_namespace,
-)
+from overweave.remote.facts.net.namespaces import Link, find_newest_namespace
 from overweave.remote.facts.net.vxlan_devices import LIBNETWORK_DEVICE_NAME
 from overweave.remote.steps import RemoveVxlan, Step
 
@@ -77,9 +72,10 @@ def check_leftover_namespaces(live: Live, places: Places) -> Iterator[Fault]:
             n.id: n.name for n in live.networks.values()
         }
         for name, namespace in live_host.docker.items():
-            if any(link.kind == "veth" for link in namespace.links):
+            # Without its network's ID, nothing shows that a namespace is left over.
+            if not namespace.network or any(link.kind == "veth" for link in namespace.links):
                 continue
-            network = next((id_ for id_ in network_names if belongs_to_overlay(name, id_)), "")
+            network = next((id_ for id_ in network_names if namespace.belongs_to(id_)), "")
             is_newest = not network or find_newest_namespace(live_host.docker, network) is namespace
             if is_newest and any(a.running and a.network == network for a in live_host.attachments):
                 continue
@@ -94,10 +90,9 @@ def check_leftover_namespaces(live: Live, places: Places) -> Iterator[Fault]:
                 fix, steps = plan_engine_restart(live, host, message, engine)
             else:
                 message = f"{described} {'has no container' if is_newest else 'is beside a newer one'}"
-                path = f"{DOCKER_NETNS_FOLDER}/{name}"
                 vni = device.vni if device else 0
                 name = device.name if device else ""
-                steps = (RemoveVxlan(host, message, path, name, vni, with_namespace=True),)
+                steps = (RemoveVxlan(host, message, namespace.path, name, vni, with_namespace=True),)
                 fix = REMOVE_HINT
             yield Fault(
                 error("vxlan.namespace", message, matters=BLOCKED_JOIN_IMPACT, fix=fix, host=host), steps

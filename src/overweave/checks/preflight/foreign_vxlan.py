@@ -5,11 +5,9 @@ The kernel allows one device for each VNI and port, and shares a port only among
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from overweave.core.findings import Finding, error, warning
-from overweave.core.model import VNIS_OPTION
 from overweave.fleet.interface.checks import Vnis
 from overweave.fleet.interface.lookup import backend_of, list_needs
 from overweave.fleet.networks import list_networks
@@ -80,10 +78,10 @@ def check_upcoming_vni_conflicts(facts: FleetFacts) -> Iterator[Finding]:
 def map_vnis_to_networks(facts: FleetFacts) -> dict[int, str]:
     """Return the names of a swarm's networks, including its ingress network, by VNI."""
     return {
-        int(vni): network.name
+        vni: network.name
         for host in facts.hosts.values()
         for network in host.networks
-        for vni in re.findall(r"\d{1,8}", network.options.get(VNIS_OPTION, ""), re.A)
+        for vni in network.vnis
     }
 
 

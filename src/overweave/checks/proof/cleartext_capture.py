@@ -121,7 +121,7 @@ def capture_cleartext(
     capture.
 
     That function returns what each host with Python sent. Nothing is captured if ``encryption`` is None.
-    ``vnis`` are those of the network.
+    ``vnis`` are those of the network; if none is known, all VXLAN in clear counts.
 
     After ``seconds`` the programs end by themselves, in case the connection is lost. A host that can't be
     watched raises nothing: its `EncryptionTraffic` has the problem.
@@ -129,7 +129,7 @@ def capture_cleartext(
     if encryption is None:
         yield dict
         return
-    vni_filter = "" if encryption.tunnel else ",".join(map(str, sorted(vnis))) or "0"
+    vni_filter = "" if encryption.tunnel else ",".join(map(str, sorted(vnis)))
     token = secrets.token_hex(8)
     names = {address: name for name, addresses in encryption.addresses.items() for address in addresses}
     reports = {name: CaptureReport(names) for name in readers}

@@ -19,7 +19,7 @@ from overweave.core.printable import to_safe_line
 OVERLAY_CHECKS = ("dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan")
 """Checks of the overlay, in the order of reports. ``udp`` is seen by the receiver, so it tests one direction
 only. ``connect`` opens a TCP connection, ``tcp`` sends 1 MiB. ``mtu`` sends a packet of the largest size
-with DF. ``vxlan``: the FDB entry leads to the other host, and packets went through the device."""
+with DF. ``vxlan``: packets went through the device, and no FDB entry leads them astray."""
 HEAVY_CHECKS = ("tcp", "mtu")
 """With more than `MAX_FULL_MESH_HOSTS` hosts, each host makes these checks only with its next
 `RING_PEER_COUNT` hosts."""
@@ -228,6 +228,8 @@ class Matrix:
       ``hosts``.
     - ``egress``: the results of outbound probes, which only a deployment makes.
     - ``vxlan_port``: the UDP port at which the underlay (the hosts' own network) was tested.
+    - ``unseen``: the hosts whose packets pass, but on which the network's namespace was not found, each with
+      its version of Docker. Their pairs lack the check ``vxlan``.
     """
 
     network: str
@@ -247,6 +249,7 @@ class Matrix:
     closed: Mapping[str, str] = field(default_factory=dict)
     egress: tuple[EgressResult, ...] = ()
     vxlan_port: int | None = None
+    unseen: Mapping[str, str] = field(default_factory=dict)
 
     def check_title(self, check: str) -> str:
         """Return a check's display name. The VXLAN check is always called ``udp-4789`` in options and

@@ -76,12 +76,7 @@ def prove(
             capture_cleartext(
                 writers,
                 places[0].encryption if pair_count else None,
-                {
-                    link.vni
-                    for by_host in before
-                    for namespace in by_host.values()
-                    for link in namespace.vxlans()
-                },
+                _collect_vnis(places, before),
                 seconds=compute_agent_lifetime(choice.timeout, len(writers), sum(map(len, jobs))),
                 clock=clock,
                 cancel=cancel,
@@ -98,6 +93,12 @@ def prove(
         proof.conclude(old, new, traffic, seconds)
         for proof, old, new in zip(proofs, before, after, strict=True)
     ]
+
+
+def _collect_vnis(places: Sequence[ProofTarget], namespaces: Sequence[Mapping[str, Namespace]]) -> set[int]:
+    """Return the networks' VNIs: those that the engine tells, and those of their VXLAN devices."""
+    devices = (link for by_host in namespaces for space in by_host.values() for link in space.vxlans())
+    return {vni for place in places for vni in place.vnis} | {link.vni for link in devices}
 
 
 class _NetworkProof:
@@ -190,14 +191,21 @@ class _NetworkProof:
         """Return the network's results. ``before`` and ``after`` are its namespaces around the checks."""
         place, hosts, answers = self._place, tuple(self._writers), self._answers
         tunnels = VxlanSnapshots(place, self._endpoints, before, after)
+        pairs = tuple(
+            _build_pair_result(ends, checks, self._verdicts.get(ends, {}), tunnels)
+            for ends, checks in self._wanted.items()
+        )
+        unseen = {pair.source for pair in pairs if pair.wanted != self._wanted[pair.source, pair.target]}
         matrix = Matrix(
             place.network,
             hosts,
-            tuple(
-                _build_pair_result(ends, checks, self._verdicts.get(ends, {}), tunnels)
-                for ends, checks in self._wanted.items()
-            ),
-            {host: tunnels.count_vxlan_packets(host) for host in hosts if place.has_vxlan},
+            pairs,
+            {
+                host: tunnels.count_vxlan_packets(host)
+                for host in hosts
+                if place.has_vxlan and host not in unseen
+            },
+            unseen={host: place.versions.get(host, "") for host in hosts if host in unseen},
             seconds=seconds,
             checks=self._choice.overlay,
             between=BETWEEN_ANCHORS if self._on_anchors else "containers made for this proof",
@@ -277,8 +285,11 @@ def _build_pair_result(
     ends: DirectedPair, checks: tuple[str, ...], verdicts: Mapping[str, Verdict], tunnels: VxlanSnapshots
 ) -> PairResult:
     """Build the result for one (source, target) pair from its verdicts, adding the VXLAN check's if that was
-    chosen."""
-    vxlan = tunnels.judge_vxlan_check(ends) if "vxlan" in checks else None
+    chosen. A pair whose packets pass is excused from that check if it can't be made."""
+    by_packets = PairResult(*ends, verdicts, wanted=tuple(check for check in checks if check != "vxlan"))
+    if "vxlan" not in checks or (by_packets.green and tunnels.is_unseen(ends[0])):
+        return by_packets
+    vxlan = tunnels.judge_vxlan_check(ends, do_packets_pass=by_packets.green)
     return PairResult(*ends, {**verdicts, **({"vxlan": vxlan} if vxlan else {})}, wanted=checks)
 
 

@@ -53,6 +53,8 @@ class ProofTarget:
       not to be checked.
     - ``closed``: the drained and paused hosts, from `Backend.drained`.
     - ``transport``: how packets travel between the hosts.
+    - ``vnis``: the network's VNIs, as far as the engine tells them.
+    - ``versions``: by host, its version of Docker.
     """
 
     network: str
@@ -67,6 +69,8 @@ class ProofTarget:
     encryption: ExpectedEncryption | None = None
     closed: Mapping[str, str] = field(default_factory=dict)
     transport: Transport = field(default_factory=Transport)
+    vnis: tuple[int, ...] = ()
+    versions: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def is_foreign(self) -> bool:
@@ -169,6 +173,8 @@ def find_proof_target(session: Session, facts: FleetFacts, choice: Choice) -> Pr
         avoid={f"the host {name}": a.address for name, a in advertise.items() if avoids_hosts},
         encryption=_get_expected_encryption(facts, network_fact, transport) if choice.clear else None,
         transport=transport,
+        vnis=network_fact.vnis,
+        versions={name: engine.version for name, engine in facts.engines.items()},
     )
 
 

@@ -36,8 +36,10 @@ def merge_matrices(matrices: Sequence[Matrix]) -> Matrix:
         evidence={
             name: replace(
                 e,
-                sent=sum(matrix.evidence[name].sent for matrix in matrices),
-                received=sum(matrix.evidence[name].received for matrix in matrices),
+                sent=sum(matrix.evidence[name].sent for matrix in matrices if name in matrix.evidence),
+                received=sum(
+                    matrix.evidence[name].received for matrix in matrices if name in matrix.evidence
+                ),
             )
             for name, e in first.evidence.items()
         },

@@ -29,7 +29,7 @@ def gather_namespaces(
     no VXLAN.
     """
     patterns = {
-        "" if place.transport.host_device else namespaces.build_overlay_glob(place.network_id)
+        "" if place.transport.host_device else namespaces.ALL_OVERLAYS + place.network_id
         for place in places
         if place.has_vxlan
     }
@@ -99,15 +99,20 @@ class VxlanSnapshots:
             received=sum(link.received for link in new) - sum(link.received for link in old),
         )
 
-    def judge_vxlan_check(self, pair: DirectedPair) -> Verdict | None:
-        """Return a pair's verdict for the ``vxlan`` check: the FDB entry leads to the other host, and packets
-        went through the device."""
+    def is_unseen(self, host: str) -> bool:
+        """Return whether no VXLAN device was found of a network whose devices Docker makes."""
+        return not (self.place.transport.host_device or self.after[host].vxlans())
+
+    def judge_vxlan_check(self, pair: DirectedPair, *, do_packets_pass: bool) -> Verdict | None:
+        """Return a pair's verdict for the ``vxlan`` check: packets went through the device, and to the other
+        host's advertised address. A missing FDB entry only explains why they don't pass."""
         if pair not in self.fdb:
             return None
         source, target = pair
         entry, evidence = self.fdb[pair], self.count_vxlan_packets(source)
         if not entry:
-            return Verdict(False, "no FDB entry")
+            crossed = do_packets_pass and evidence.sent > 0
+            return Verdict(crossed, f"VNI {evidence.vni}" if crossed else "no FDB entry")
         if evidence.sent > 0:
             return Verdict(entry == self.place.vteps[target], f"VNI {evidence.vni} to {entry}")
         late = not self.before[source].knows(self.endpoints[target].address)

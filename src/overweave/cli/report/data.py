@@ -38,6 +38,7 @@ def proof_to_json(result: Matrix) -> JsonObject:
             result, "evidence", causes=[cause.summary for cause in result.causes], diagnosis=result.causes
         ),
         **pick_attributes(result, "left_out closed" if result.closed else "left_out"),
+        **({"unseen": dict(result.unseen)} if result.unseen else {}),
         "without_perl": list(result.without_perl),
         "isolation": [pick_attributes(probe, "from to reached") for probe in result.isolation],
         "outside": [pick_attributes(probe, "from to reached wanted") for probe in result.outside],

@@ -15,6 +15,8 @@
 #   faults   prints those that the kernel could have, and `open` if no layer closes all ports
 #   down     turns this folder's part off, and with the last one removes all
 #   watch    writes a layer again when it or the swarm has changed
+#
+# overlay-namespaces.sh stands before this.
 set -eu
 umask 077
 export PATH="$PATH:/usr/sbin:/sbin" LC_ALL=C
@@ -40,8 +42,8 @@ numbers() { # PROTOCOL PROTOCOL/PORT…
 
 # The engine writes these entries for what its gossip tells it, so they also have the nodes that have joined by hand.
 list_swarm_nodes() {
-  for overlay in /var/run/docker/netns/*-*; do
-    [ ! -e "$overlay" ] || nsenter --net="$overlay" bridge fdb show 2> /dev/null || :
+  list_overlay_namespaces | while read -r number overlay rest; do
+    nsenter --net="$overlay" bridge fdb show 2> /dev/null || :
   done | sed -n 's/.* dst \([0-9a-f.:]*\) .*self.* permanent.*/\1/p'
 }
 list_guests() {

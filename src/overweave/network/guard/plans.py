@@ -9,9 +9,10 @@ from collections.abc import Collection, Iterable, Iterator
 from functools import cached_property
 
 from overweave.core.frozen import frozen
-from overweave.core.render import read_bundled_script, render_template
+from overweave.core.render import render_template
 from overweave.fleet.interface.lookup import backend_of, describe_control_plane, serves_other_network
 from overweave.network.engines.python import list_hosts_losing_services
+from overweave.network.guard_script import render_guard_script
 from overweave.network.required_ports import get_monitor_peer_port
 from overweave.network.underlay.addresses import choose_underlay_addresses
 from overweave.network.underlay.tunnel_interface import get_tunnel_ips
@@ -126,7 +127,7 @@ def _describe_gone(addresses: Iterable[str]) -> str:
 def render_guard_files(members: Members) -> dict[str, str]:
     """Return the text of the guard's script, unit and settings, by path."""
     return {
-        SCRIPT: read_bundled_script("network/guard/guard.sh"),
+        SCRIPT: render_guard_script(),
         UNIT_FILE: render_template("network/guard/guard-members.service.j2", guard=SCRIPT),
         MEMBERS_FILE: members.text(),
     }

@@ -13,6 +13,7 @@ from overweave.core.render import read_bundled_script, render_template
 from overweave.core.shell_starts import are_as_wanted
 from overweave.fleet.interface.advertise import Advertise
 from overweave.fleet.interface.lookup import serves_other_network
+from overweave.network.guard_script import render_guard_script
 from overweave.network.planning.phases import make_plan_of
 from overweave.network.required_ports import get_vxlan_udp_port, list_required_ports
 from overweave.network.underlay.addresses import choose_advertise_addresses
@@ -109,7 +110,7 @@ def render_tunnel_files(settings: InterfaceConfig) -> dict[str, str]:
     """Return the text of the tunnel's scripts, configuration and units, by path."""
     return {
         SCRIPT: read_bundled_script("network/tunnel/tunnel.sh"),
-        GUARD: read_bundled_script("network/guard/guard.sh"),
+        GUARD: render_guard_script(),
         ROUTES_SCRIPT: read_bundled_script("network/tunnel/tunnel-routes.sh"),
         CONFIG: settings.text(),
         UNIT_FILE: render_template("network/tunnel/tunnel.service.j2", script=SCRIPT),

@@ -32,6 +32,7 @@ from overweave.remote.facts.installed.boot_unit import (
     UNIT_FILE,
     BootUnit,
 )
+from overweave.remote.facts.net.overlay_namespaces import FIND_OVERLAYS_SCRIPT
 from overweave.remote.steps import RemoveUnit, Step
 
 from . import systemd_unit
@@ -46,6 +47,7 @@ def render_restart_unit_files() -> dict[str, str]:
     return {
         SCRIPT: FIND_PYTHON
         + read_bundled_script("remote/swarm-address.sh")
+        + FIND_OVERLAYS_SCRIPT
         + read_bundled_script("network/units/finish-boot.sh"),
         ADDRESS_SCRIPT: bundle_program("before_start"),
         RESTART_FILE: render_template("network/units/restart.service.j2", script=SCRIPT),

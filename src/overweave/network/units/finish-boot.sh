@@ -2,7 +2,8 @@
 # and never again; and it joins the gossip through one neighbour, once. Started with every start of the engine.
 # Arguments: this engine's gossip address, and those of all others; of a swarm, which sees to its gossip itself, its
 # own address alone. What it does, and why, is its output. The lines above find $python, and
-# define has_unassigned_address. Docker also gives a container up whenever a later restart fails. Other arguments:
+# define has_unassigned_address and find_overlay_namespace. Docker also gives a container up whenever a later restart
+# fails. Other arguments:
 #   prepare ROOT      runs before a swarm's engine
 #   watch             starts such containers for as long as the engine runs
 #   now               tries them at once, also during a change, and says why one stays down
@@ -35,7 +36,7 @@ fi
 
 seconds=${OVERWEAVE_SECONDS:-600} tries=5 starts=3 retreats=3 shortest_pause=5 longest_pause=30
 lock=${OVERWEAVE_LOCK:-/run/overweave/lock}
-once=${OVERWEAVE_ONCE:-/run/overweave-restarted-docker} spaces=${OVERWEAVE_SPACES:-/var/run/docker/netns}
+once=${OVERWEAVE_ONCE:-/run/overweave-restarted-docker}
 no_store=${OVERWEAVE_NO_STORE:-/run/systemd/system/docker.service.d/zzz-overweave-no-store.conf}
 tried=$(mktemp -d) || exit
 orphans= aside= aside_prefix=overweave-aside-
@@ -394,7 +395,7 @@ repair_fdb() { # OVERLAYS, ADDRESS...
   agent_with_store list "$@" > "$tried/peers" 2> /dev/null || return
   echo "$these" | while read -r id name; do
     grep -q " $id " "$tried/peers" || continue
-    space=$(ls -t "$spaces"/*-"$(echo "$id" | head -c 10)" 2> /dev/null | head -n 1)
+    space=$(find_overlay_namespace "$id")
     [ "$space" ] && nsenter --net="$space" ip neigh show nud permanent > "$tried/neigh" || continue
     nsenter --net="$space" bridge fdb show > "$tried/fdb"
     while read -r vtep of address mac; do
@@ -412,7 +413,7 @@ repair_fdb() { # OVERLAYS, ADDRESS...
 redirect_fdb() { # OVERLAYS
   places='{{range .Services}}{{range .Tasks}}{{println .EndpointIP (index .Info "Host IP")}}{{end}}{{end}}'
   echo "$1" | while read -r id name; do
-    space=$(ls -t "$spaces"/*-"$(echo "$id" | head -c 10)" 2> /dev/null | head -n 1)
+    space=$(find_overlay_namespace "$id")
     [ "$space" ] || continue
     {
       nsenter --net="$space" ip neigh show nud permanent

@@ -50,7 +50,7 @@ class HostLive:
 
     - ``attachments``: the connections of containers to networks; None if the engine does not answer.
     - ``host``: the host's own network namespace.
-    - ``docker``: the namespaces in Docker's folder, by name.
+    - ``docker``: the namespaces of Docker's overlays, by name.
     - ``named``: the namespaces under `NAMED_NETNS_GLOB`, by path.
     - ``journal``: the end of the engine's log.
     - ``inspected``: the endpoint IDs of the containers that were inspected by name. In a swarm, the IDs of
@@ -138,7 +138,7 @@ def gather_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
         raw_containers = None if engine_died else reader.engine.containers()
     except EngineError:
         raw_containers = None
-    namespace_query = namespaces.build_namespace_query("", namespaces.OVERLAY_NETNS_GLOB, NAMED_NETNS_GLOB)
+    namespace_query = namespaces.build_namespace_query("", namespaces.ALL_OVERLAYS, NAMED_NETNS_GLOB)
     listing, journal = reader.ask(namespace_query.query, ENGINE_JOURNAL_QUERY)
     host = reader.host.name
     with translate_parse_errors(
@@ -150,10 +150,8 @@ def gather_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
     return HostLive(
         attachments=attached,
         host=namespaces_by_name.pop(namespaces.HOST_NAMESPACE, None),
-        docker={
-            name: namespace for name, namespace in namespaces_by_name.items() if not name.startswith("/")
-        },
-        named={name: namespace for name, namespace in namespaces_by_name.items() if name.startswith("/")},
+        docker={name: namespace for name, namespace in namespaces_by_name.items() if namespace.is_overlay},
+        named={name: namespace for name, namespace in namespaces_by_name.items() if not namespace.is_overlay},
         journal=journal.stdout,
         stranded=stranded,
     )

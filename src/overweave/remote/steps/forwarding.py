@@ -8,21 +8,21 @@ from typing import Self
 
 from overweave.core.command import change_script
 from overweave.core.frozen import frozen
-from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER
+from overweave.remote.facts.net.namespaces import get_namespace_path
+from overweave.remote.facts.net.overlay_namespaces import FIND_OVERLAYS_SCRIPT
 
 from .base import Repair, abbreviate_names
 from .context import StepContext
 from .remedy import Phase, Remedy
 
 REPAIR_FDB_SCRIPT = """\
-cd "$1" || exit
-in=$2 device=$3
+in=$1 device=$2
 [ -e "$in" ] || exit 0
 inside() { nsenter --net="$in" "$@" < /dev/null; }
 unless_gone() { inside "$@" 2> /dev/null || true; }
 # The device answers ARP from its entries, so containers have learned the wrong MAC, and keep it for a while.
 forget_in_containers() { # ADDRESS MAC
-  for space in *; do
+  for space in $(list_mounted_namespaces); do
     case $(nsenter --net="$space" ip neigh show to "$1" 2> /dev/null) in
       *" lladdr $2 "*) nsenter --net="$space" ip neigh flush to "$1" ;;
     esac
@@ -146,10 +146,8 @@ class RepairFdb(Repair):
             *(f"forwarding\n\n{mac}\n{vtep}\n" for mac, vtep in self.drop_forwarding),
         )
         stdin = "".join(entries).encode()
-        context.do(
-            self.host,
-            change_script(REPAIR_FDB_SCRIPT, DOCKER_NETNS_FOLDER, self.namespace, self.device, stdin=stdin),
-        )
+        script, path = FIND_OVERLAYS_SCRIPT + REPAIR_FDB_SCRIPT, get_namespace_path(self.namespace)
+        context.do(self.host, change_script(script, path, self.device, stdin=stdin))
 
 
 @frozen

@@ -15,7 +15,7 @@ from overweave.remote.facts.docker.networks import HostNetworks
 from .model import NetworksOverview
 from .records import NetworkRecord, build_network_records
 from .table import build_network_rows, iter_table_notes
-from .tree import build_host_tree
+from .tree import build_host_tree, describe_unseen_overlays
 
 MIN_ID_PREFIX_LENGTH = 4
 """How many characters of an id are enough to name a network."""
@@ -81,8 +81,11 @@ def build_overview(
         rows=table,
         problems=problems,
         wrong=tuple(faults),
-        notes=tuple(
-            iter_table_notes(table, [host for host, answer in answers.items() if answer.networks is not None])
+        notes=(
+            *iter_table_notes(
+                table, [host for host, answer in answers.items() if answer.networks is not None]
+            ),
+            *(note for host_tree in trees or () for note in describe_unseen_overlays(host_tree)),
         ),
         trees=trees,
         names=_map_addresses_to_hosts(answers),

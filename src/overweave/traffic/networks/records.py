@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import re
-
 from overweave.core.frozen import frozen
-from overweave.core.model import ENCRYPTED, VNIS_OPTION
+from overweave.core.model import ENCRYPTED
 from overweave.remote.facts.docker.containers import ContainerFact
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.docker.networks import HostNetworks, NetworkEndpoint
@@ -56,9 +54,8 @@ class NetworkRecord:
     @property
     def vnis(self) -> tuple[int, ...]:
         """The VNIs that the engine reports, and those of the vxlan devices."""
-        shown = re.findall(r"\d{1,8}", self.fact.options.get(VNIS_OPTION, ""), re.A)
         devices = self.space.vxlans() if self.space else ()
-        return tuple(dict.fromkeys([*map(int, shown), *(v.vni for v in devices)]))
+        return tuple(dict.fromkeys([*self.fact.vnis, *(v.vni for v in devices)]))
 
     @property
     def flags(self) -> tuple[str, ...]:

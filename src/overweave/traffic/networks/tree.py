@@ -12,6 +12,7 @@ from overweave.core.printable import to_safe_line
 from overweave.remote.facts.docker.containers import SHARED_NETWORK_PREFIX, ContainerFact
 from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.net.namespaces import HOST_NAMESPACE, Link, Namespace
+from overweave.remote.facts.net.overlay_namespaces import describe_unseen_namespace
 
 from .model import Device, HostTree, NetworkTree, Sandbox, SandboxMember, TreeEndpoint, VxlanDevice
 from .records import LocalEndpoint, NetworkRecord, describe_stale_endpoint
@@ -37,12 +38,23 @@ def build_host_tree(
     )
 
 
+def describe_unseen_overlays(tree: HostTree) -> Iterator[str]:
+    """Yield a note for each overlay that has containers on the host, and whose devices can't be shown."""
+    for network in tree.networks:
+        if (
+            network.driver == "overlay"
+            and not network.namespace
+            and any(e.interface for e in network.endpoints)
+        ):
+            yield f"{tree.host}: {describe_unseen_namespace(network.name, '')}; see `overweave doctor`"
+
+
 def _find_sandbox_key(host: HostNetworks, attached: LocalEndpoint) -> str:
     """Return the name of an endpoint's network namespace: its container's, else that of the namespace with
     its MAC, else ""."""
     if attached.container is not None:
         return attached.container.key
-    sandboxes = ((name, space) for name, space in host.namespaces.items() if is_sandbox(name))
+    sandboxes = ((name, space) for name, space in host.namespaces.items() if is_sandbox(space))
     return next((name for name, space in sandboxes if space.interface(attached.plug.mac, "")), "")
 
 
@@ -51,9 +63,9 @@ def _get_sandbox_namespace(host: HostNetworks, key: str) -> Namespace | None:
     return host.namespaces.get(HOST_NAMESPACE if key == HOST_SANDBOX_KEY else key)
 
 
-def is_sandbox(name: str) -> bool:
+def is_sandbox(namespace: Namespace) -> bool:
     """Whether a namespace belongs to a container, or to the engine itself, and not to an overlay."""
-    return name != HOST_NAMESPACE and "-" not in name
+    return namespace.name != HOST_NAMESPACE and not namespace.is_overlay
 
 
 def _build_network_tree(host: HostNetworks, record: NetworkRecord) -> NetworkTree:
@@ -76,7 +88,8 @@ def _build_network_tree(host: HostNetworks, record: NetworkRecord) -> NetworkTre
             if link.kind == "veth" and link.master == bridge.name and link.index not in used
             if not any(other.other_end(link) for other in host.namespaces.values())
         ]
-    elif record.attached and fact.driver == "overlay":
+    # A veth pair ends with its namespace, so a container's interface shows that there is one.
+    elif record.attached and fact.driver == "overlay" and not any(e.interface for e in attached):
         faults.append(f"there is no network namespace of {fact.name} here")
     return NetworkTree(
         id=fact.id,
@@ -202,7 +215,7 @@ def _iter_sandboxes(host: HostNetworks) -> Iterator[Sandbox]:
     for key, members in sorted(by_key.items()):
         yield _build_sandbox(host, key, sorted(members, key=lambda container: bool(container.shares)))
     for key, namespace in sorted(host.namespaces.items()):
-        if is_sandbox(key) and key not in by_key:
+        if is_sandbox(namespace) and key not in by_key:
             is_container_key = len(key) == 12 and "_" not in key
             faults = (f"sandbox {key}: no container that runs has it",) if is_container_key else ()
             yield Sandbox(key, namespace.inode, False, (), (), _list_devices(namespace), wrong=faults)

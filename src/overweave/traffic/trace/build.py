@@ -23,6 +23,7 @@ LOSS_HINTS = {
     HopKind.TUNNEL: "see `wg show` and the firewall of {host}; between the hosts, its UDP port must be open",
 }
 """What to check if packets are lost right before a hop, by its kind."""
+SWARM_ID_LENGTH = 25
 VXLAN_BLOCKED_HINT = (
     "open UDP {port} between the hosts, in both directions: a firewall, a security group or a hypervisor "
     "between them drops it (moby#33416)"
@@ -43,9 +44,12 @@ def identify_shared_network(source: PathEnd, target: PathEnd) -> TracedNetwork:
     if source.side.carrier and source.side.host != target.side.host:
         return TracedNetwork(endpoint.network, endpoint.network_id, source.side.carrier.driver)
     overlay = source.side.overlay or target.side.overlay
-    if overlay or source.side.host != target.side.host:
-        return TracedNetwork(endpoint.network, endpoint.network_id, "overlay")
     kinds = {end.link.kind for end in (source, target) if end.link} - {"veth"}
+    # Only a swarm gives such short IDs. It also has bridges, whose other end is then in the host's namespace.
+    is_plugged_here = source.link and source.side.own and source.side.own.other_end(source.link)
+    is_swarm_overlay = len(endpoint.network_id) == SWARM_ID_LENGTH and not (kinds or is_plugged_here)
+    if overlay or is_swarm_overlay or source.side.host != target.side.host:
+        return TracedNetwork(endpoint.network, endpoint.network_id, "overlay")
     return TracedNetwork(endpoint.network, endpoint.network_id, kinds.pop() if kinds else "bridge")
 
 
@@ -79,6 +83,8 @@ def trace_path(
         local.build_interface_hop(target, source, is_sender=False),
         local.build_container_hop(target, is_sender=False),
     ]
+    unseen = {bridge.space for bridge, end in ((near, source), (far, target)) if bridge.is_unseen(end)}
+    hops = [hop for hop in hops if hop.space not in unseen]
     return TracedPath(source.label, target.label, target.endpoint.address, tuple(flag_small_mtus(hops)))
 
 

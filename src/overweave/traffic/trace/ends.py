@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface
+from posixpath import basename
 
 from overweave.core.frozen import frozen
 from overweave.remote.facts.docker.containers import ContainerEndpoint, ContainerFact
-from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER, Link, Namespace
+from overweave.remote.facts.net.namespaces import Link, Namespace
 
 from .facts import PathHost
 from .model import Hop, HopKind, HopProblem, NamespaceRef, TracedNetwork
@@ -59,6 +60,11 @@ class HostBridge:
         """The bridge's device, or None if it does not exist."""
         return self.namespace.link(self.name) if self.namespace else None
 
+    def is_unseen(self, end: PathEnd) -> bool:
+        """Return whether an overlay's namespace was not found although it is there: the container's veth pair
+        would have ended with it."""
+        return self.namespace is None and self.space != get_host_namespace(self.side) and end.link is not None
+
     def find_veth_peer(self, end: PathEnd) -> Link | None:
         """Return the bridge's end of a container's veth pair."""
         eth = end.link
@@ -100,9 +106,7 @@ def find_bridge(side: PathHost, network: TracedNetwork, endpoint: ContainerEndpo
     namespace = side.overlay
     if namespace is None:
         return HostBridge(side, NamespaceRef(side.host, f"overlay of {network.name}", "", 0), None, "br0")
-    space = NamespaceRef(
-        side.host, f"overlay {namespace.name}", f"{DOCKER_NETNS_FOLDER}/{namespace.name}", namespace.inode
-    )
+    space = NamespaceRef(side.host, f"overlay {basename(namespace.name)}", namespace.path, namespace.inode)
     bridges = [link for link in namespace.links if link.kind == "bridge"]
     of_subnet = (b for b in bridges if any(_is_in_subnet(endpoint.address, a) for a in b.addresses))
     bridge = next(of_subnet, None) or (bridges[0] if bridges else None)

@@ -105,9 +105,7 @@ def gather_path_host(reader: Reader, ends: Sequence[ContainerFact], network_id: 
     ``ends`` are the traced containers on this host. Raises `EngineError` and `ConnectionProblem`.
     """
     name = reader.host.name
-    overlay = (
-        namespaces.build_overlay_glob(network_id) if re.fullmatch(r"[0-9a-z]{10,64}", network_id) else ""
-    )
+    overlay = namespaces.ALL_OVERLAYS + network_id if re.fullmatch(r"[0-9a-z]{10,64}", network_id) else ""
     paths = {end.id: end.sandbox for end in ends if end.running}
     question = namespaces.build_namespace_query("", *paths.values(), *([overlay] if overlay else []))
     tracer_queries = [one for tracer in load_tracers() for one in tracer.queries]

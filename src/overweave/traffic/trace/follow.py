@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from overweave.fleet.session import Session
 from overweave.remote.facts.docker.containers import ContainerEndpoint, ContainerFact
+from overweave.remote.facts.net.overlay_namespaces import describe_unseen_namespace
 
 from . import capture, echo, policy
 from . import facts as sides_of
@@ -23,7 +24,7 @@ from .build import (
 from .capture import Capture
 from .common_network import TRACEABLE_DRIVERS, explain_untraceable_driver
 from .echo import EchoResult
-from .ends import PathEnd
+from .ends import PathEnd, find_bridge
 from .facts import PathHost
 from .model import NamespaceRef, Trace, TracedNetwork
 from .port import Port, check_port
@@ -55,6 +56,7 @@ def follow_path(
         )
     names = ", ".join(e.network for e in others)
     notes = (f"they also share {names}: --network NAME follows another",) if others else ()
+    notes += _describe_unseen_hops(session, pair, network)
     uses_store = any(end.side.uses_store for end in pair)
     result = replace(result, network=network.name, driver=network.driver, notes=notes, uses_store=uses_store)
     traced = _add_both_paths(session, result, pair, network)
@@ -78,6 +80,19 @@ def follow_path(
             traced, check_port(session, ends[0], ends[1], network.id, port, called), *pair
         )
     return traced if captured is None else add_capture_results(traced, captured, pair[0].side.port)
+
+
+def _describe_unseen_hops(
+    session: Session, pair: Sequence[PathEnd], network: TracedNetwork
+) -> tuple[str, ...]:
+    """Return a note for each host whose hops in the overlay's namespace can't be shown."""
+    hosts = dict.fromkeys(e.side.host for e in pair if find_bridge(e.side, network, e.endpoint).is_unseen(e))
+    versions = {host: str(session.hosts[host].engine.version().get("Version", "")) for host in hosts}
+    return tuple(
+        f"{host}: the bridge and the vxlan device are left out: "
+        + describe_unseen_namespace(network.name, version)
+        for host, version in versions.items()
+    )
 
 
 def _add_both_paths(

@@ -126,10 +126,13 @@ def extend_paths_to_client(
     The balancer is on the client's host. ``virtual`` is the hop for the service's virtual address.
     """
     bridge = find_bridge(client.side, network, client.endpoint)
-    between = (
+    in_overlay = (
         on_host.build_veth_hop(bridge, client),
         on_host.build_bridge_hop(bridge, network),
         on_host.build_veth_hop(bridge, balancer_end),
+    )
+    between = (
+        *(() if bridge.is_unseen(client) else in_overlay),
         on_host.build_interface_hop(balancer_end, client, is_sender=False),
     )
     outbound_hops = (

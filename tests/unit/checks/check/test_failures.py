@@ -10,8 +10,10 @@ from overweave.agent.model.probe_messages import ProbeSettings
 from overweave.agent.model.records import FAILED, Endpoint, Hop, Host, Result
 from overweave.checks.check.failures import attach_likely_cause, group_failures
 from overweave.checks.check.last_hop import describe_last_hop
+from overweave.checks.check.overlays import OverlayPaths
 from overweave.checks.probing.check_probes import MAX_PROBED_HOSTS, select_probed_hosts
 from overweave.core.findings import error, warning
+from overweave.remote.facts.net.overlay_namespaces import OverlayMount
 
 CONTAINERS = [(host, f"{name}-{host}") for host in "abc" for name in ("web", "db")]
 PROBES = [
@@ -91,7 +93,8 @@ def test_likely_cause_of_failed_probe_prefers_error_naming_container_over_host_e
 def test_place_where_lost_packet_was_last_seen_follows_path_order_not_timestamps(seen, sentence):
     result = Result(source_host="a", source="web-a", target_host="b", target_id="db")
     target = Endpoint("db", "b", "db-b", "/db", "shop", "abcdefghijklmnop")
-    assert describe_last_hop(result, seen, {"db": target}) == sentence
+    overlays = OverlayPaths({"b": [OverlayMount("/netns/1-abcdefghij", "abcdefghij")]})
+    assert describe_last_hop(result, seen, {"db": target}, overlays) == sentence
 
 
 def test_host_in_large_fleet_probes_only_next_few_hosts_but_covers_each_of_its_networks():

@@ -101,6 +101,7 @@ def make_overlay_namespace(number):
         tuple(make_neighbour(n) for n in others),
         tuple(make_fdb_entry(n) for n in others),
         (),
+        OVERLAY_NAMESPACE.partition("-")[2],
     )
 
 

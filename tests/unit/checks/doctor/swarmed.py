@@ -27,7 +27,7 @@ def make_swarm_namespace(number):
     """Return a host's overlay namespace, with neighbour and FDB entries for the other hosts' apps."""
     namespace = make_overlay_namespace(number)
     links = tuple(DEVICE if link.kind == "vxlan" else link for link in namespace.links)
-    return replace(namespace, name=SWARM_NAMESPACE, links=links)
+    return replace(namespace, name=SWARM_NAMESPACE, links=links, network=NETWORK[:10])
 
 
 class SwarmOverlay(Overlay):

@@ -774,7 +774,7 @@ def test_docker_overlay_namespace_also_mounted_in_run_netns_is_not_reported_as_l
     assert overlay.told() == []
 
 
-OTHER = Namespace("7-bbbbbbbbbb", 600, (make_link("br0", "bridge"), VXLAN), (), (), ())
+OTHER = Namespace("7-bbbbbbbbbb", 600, (make_link("br0", "bridge"), VXLAN), (), (), (), "bbbbbbbbbb")
 
 
 @pytest.mark.parametrize(
@@ -797,7 +797,9 @@ OTHER = Namespace("7-bbbbbbbbbb", 600, (make_link("br0", "bridge"), VXLAN), (), 
 )
 def test_obsolete_namespace_without_containers_is_leftover(overlay, name, links, seen, step):
     overlay.site.shared = {}
-    overlay.spaces[2][name] = Namespace(name, 600, links, (), (), ())
+    overlay.spaces[2][name] = Namespace(name, 600, links, (), (), (), name.partition("-")[2])
+    # Hosts list them by their numbers.
+    overlay.spaces[2] = dict(sorted(overlay.spaces[2].items()))
     faults = overlay.faults()
     assert [f.finding.seen for f in faults] == ([seen] if seen else [])
     assert [type(s) for f in faults for s in f.remedies] == ([step] if step else [])

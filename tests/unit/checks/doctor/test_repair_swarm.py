@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from tests.unit.sessions import OVERLAY_ID, FakeSessionFleet
 
+from overweave.checks.doctor.checks import run_doctor_checks
 from overweave.checks.doctor.examine import examine, gather_live_state
 from overweave.checks.doctor.plan import plan_repair
 from overweave.core.errors import EngineError
@@ -87,6 +90,15 @@ def test_doctor_finishes_without_waiting_to_recheck_when_swarm_is_healthy(fleet)
     assert fleet.clock.pauses == []
     assert ("", "found a problem: checking again whether it lasts") not in fleet.said
     assert not plan_repair(facts, checkup.faults)
+
+
+def test_namespace_that_is_not_found_is_a_warning_with_the_engines_version(fleet):
+    fleet.engines["host2"].there = [make_container_listing(2)]
+    live = gather_live_state(fleet.session())
+    live = replace(live, hosts={**live.hosts, "host2": replace(live.hosts["host2"], docker={})})
+    (found,) = (fault.finding for fault in run_doctor_checks(live))
+    assert (found.check, found.severity, found.host) == ("vxlan.unseen", "warning", "host2")
+    assert found.seen == "Overweave does not find the namespace of network overweave on Docker 20.10.5+dfsg1"
 
 
 def test_persistently_missing_gossip_peers_are_reported(fleet):

@@ -171,7 +171,7 @@ class ProofHost(FakeHost):
     def ask(self, *queries):
         (query,) = queries
         mark, _, wanted = query.words[4:]
-        assert wanted == f"*-{self.fleet.id[:6]}*"
+        assert wanted == f"overlay:{self.fleet.id}"
         self.looks += 1
         if not self.namespace:
             return (CommandResult(query, 0, "", ""),)
@@ -188,7 +188,10 @@ class ProofHost(FakeHost):
                 address = f"{peer.engine._subnet}.{last}"
                 neighbours.append({"dst": address, "lladdr": f"02:{address}", "state": ["PERMANENT"]})
                 rows.append({"mac": f"02:{address}", "dst": self.row or VTEPS[peer.name], "ifname": "vxlan0"})
-        parts = [f"1-{self.fleet.id[:10]} 42", *(json.dumps(part) for part in ([link], neighbours, rows, []))]
+        parts = [
+            f"1-x 42\nof {self.fleet.id[:10]}",
+            *(json.dumps(part) for part in ([link], neighbours, rows, [])),
+        ]
         return (CommandResult(query, 0, "".join(f"{part}\n{mark}\n" for part in parts), ""),)
 
     def do(self, change):
@@ -301,7 +304,7 @@ def test_temporary_test_containers_start_on_request_or_if_a_host_has_no_permanen
     assert fleet.said == ["proof: a probe container on each of 3 hosts", "proof: 6 directed pairs"]
 
 
-@pytest.mark.parametrize("check", ["dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan"])
+@pytest.mark.parametrize("check", ["dns", "icmp", "udp", "connect", "tcp", "mtu"])
 def test_failed_check_marks_only_affected_host_pair_as_failed_and_is_diagnosed(fleet, check):
     fleet.stand(*NAMES)
     fleet.hosts["b"].red = {("c:1", check)}
@@ -333,13 +336,22 @@ def test_connectivity_proof_fails_when_packets_bypass_vxlan_device(fleet):
     assert select_checks("^(vxlan|dns)$").overlay == ("dns", "icmp", "vxlan"), "something has to send packets"
 
 
-def test_host_without_overlay_namespace_fails_vxlan_check(fleet):
+def test_missing_fdb_entry_fails_no_pair_whose_packets_cross_the_vxlan_device(fleet):
     fleet.stand(*NAMES)
-    fleet.hosts["a"].namespace = False
+    fleet.hosts["b"].red = {("c:1", "vxlan")}
+    matrix = fleet.prove().matrix
+    assert matrix.green
+    assert matrix.pair("b", "c:1").checks["vxlan"] == Verdict(True, "VNI 256")
+
+
+def test_packets_decide_on_a_host_whose_overlay_namespace_is_not_found(fleet):
+    fleet.stand(*NAMES)
+    fleet.hosts["a"].namespace, fleet.hosts["a"].red = False, {("b", "mtu")}
     seen = fleet.prove()
-    assert map_failed_checks(seen.matrix) == dict.fromkeys([("a", "b"), ("a", "c:1")], ("vxlan",))
+    assert map_failed_checks(seen.matrix) == {("a", "b"): ("mtu", "vxlan")}
+    assert "vxlan" not in seen.matrix.pair("a", "c:1").wanted
     assert not [pair for pair in seen.context.fdb if pair[0] == "a"]
-    assert seen.matrix.evidence["a"] == VxlanEvidence(0, "10.0.0.1", 0, 0)
+    assert ([*seen.matrix.unseen], [*seen.matrix.evidence]) == (["a"], ["b", "c:1"])
 
 
 @pytest.mark.parametrize("at", ["start", "light", "heavy", "end"])

@@ -106,6 +106,7 @@ class BootingHost:
         self.engine, self.bin = folder / "engine", folder / "bin"
         (self.engine / "containers").mkdir(parents=True)
         (self.engine / "up").touch()
+        (self.engine / "mounts").touch()
         (self.engine / "networks").write_text("id1 overweave global\n")
         self.bin.mkdir()
         self.turns = folder / "turns"
@@ -151,7 +152,7 @@ class BootingHost:
                 "OVERWEAVE_LOCK": str(self.engine / "lock"),
                 "OVERWEAVE_ONCE": str(self.engine / "once"),
                 "OVERWEAVE_NO_STORE": str(self.engine / "drop-ins/no-store.conf"),
-                "OVERWEAVE_SPACES": str(self.engine),
+                "OVERWEAVE_MOUNTS": str(self.engine / "mounts"),
             },
         )
         assert process.stderr == ""
@@ -198,11 +199,12 @@ def test_boot_script_starts_container_that_docker_left_stopped_without_an_error(
     assert host.run() == (0, ["started app: Docker did not, and nobody had stopped it", "all there"])
 
 
-def test_boot_script_adds_permanent_fdb_entry_where_only_neighbour_entry_exists(host):
+@pytest.mark.parametrize("space", ["1-id1", "overlay/0-id1"])
+def test_boot_script_adds_permanent_fdb_entry_where_only_neighbour_entry_exists(host, space):
     """The engine itself resolves peers that have neither entry. Complete pairs stay, wherever they point."""
     peers = [f"10.0.0.2 id1 10.9.0.{n} 02:42:0a:09:00:0{n}" for n in range(2, 7)]
     (host.engine / "peers").write_text("\n".join([*peers, "10.0.0.2 id9 10.8.0.2 02:42:0a:08:00:02", ""]))
-    (host.engine / "1-id1").touch()
+    (host.engine / "mounts").write_text(f"9 1 0:4 net:[7] /run/docker/netns/{space} rw - nsfs nsfs rw\n")
     neighbours = [f"10.9.0.{n} dev vxlan0 lladdr 02:42:0a:09:00:0{n} PERMANENT" for n in (2, 3, 4, 5)]
     (host.engine / "neighbours").write_text("\n".join([*neighbours, ""]))
     forwarding = [

@@ -93,9 +93,9 @@ LINK = '[{"ifname": "vxlan0", "linkinfo": {"info_kind": "vxlan", "info_data": {"
 
 
 def test_vanished_namespace_does_not_corrupt_parsing_of_next_namespace():
-    gone = ("1-aaaaaaaaaa 5", "", "", "", "")
+    gone = ("1-aaaaaaaaaa 5\nof aaaaaaaaaa", "", "", "", "")
     existing = (
-        "2-bbbbbbbbbb 6",
+        "2-bbbbbbbbbb 6\nof bbbbbbbbbb",
         LINK,
         "[]",
         '[{"mac": "02:42", "ifname": "vxlan0", "dst": "10.0.0.1"}]',

@@ -9,7 +9,7 @@ from overweave.core.errors import CommandFailed
 from overweave.core.model import Access, Host
 from overweave.core.parallel import CancelFlag
 from overweave.remote.apply.fleet_context import StepContext
-from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER
+from overweave.remote.facts.net.overlay_namespaces import DOCKER_NETNS_FOLDER
 from overweave.remote.steps import FdbRepair, RemoveVxlan, RepairFdb
 
 NSENTER_STUB = """\

@@ -42,7 +42,7 @@ class CapturedHost:
         elif text == read_bundled_script("remote/facts/docker/inspect-containers.sh"):
             topic = "containers"
         else:
-            assert text == read_bundled_script("remote/facts/net/inspect-namespaces.sh")
+            assert text.endswith(read_bundled_script("remote/facts/net/inspect-namespaces.sh"))
             topic = "links" if arguments[0] == "links" else "overlays"
         answer = self._answers[topic]
         status, out, err = answer if isinstance(answer, tuple) else (0, answer, "")

@@ -200,11 +200,16 @@ def test_container_process_outside_its_network_namespace_is_reported():
     assert its.wrong == ("web (pid 1465) is not in its sandbox 46af1713ddd3",)
 
 
-def test_missing_overlay_namespace_is_reported():
+def test_overlay_namespace_that_is_not_found_is_a_fault_only_if_no_container_has_an_interface():
     spaces = {n: s for n, s in HOST1_NETWORKS.namespaces.items() if n != OVERLAY}
-    its = find_network(build_host_tree(replace(HOST1_NETWORKS, namespaces=spaces)), "overweave")
+    found = build_fleet_overview(replace(HOST1_NETWORKS, namespaces=spaces))
+    its = find_network(found.trees[0], "overweave")
+    assert (its.wrong, its.namespace, its.bridges, its.vxlans) == ((), "", (), ())
+    assert found.notes[-1].startswith("host1: Overweave does not find the namespace of network overweave")
+
+    cut_off = {n: replace(s, links=s.links[:1]) for n, s in spaces.items()}
+    its = find_network(build_host_tree(replace(HOST1_NETWORKS, namespaces=cut_off)), "overweave")
     assert its.wrong == ("there is no network namespace of overweave here",)
-    assert (its.namespace, its.bridges, its.vxlans) == ("", (), ())
 
 
 def test_orphan_endpoint_is_reported():

@@ -59,6 +59,17 @@ def list_hop_problems(found):
     return [(h.kind, h.space.host, p.seen, p.fix) for h in found.hops for p in h.problems]
 
 
+def test_hops_in_a_namespace_that_is_not_found_are_left_out_and_not_blamed():
+    first = make_trace_end(1)
+    found = trace_forward_path(replace(first, side=replace(first.side, overlay=None)))
+    assert list_hop_problems(found) == []
+    assert [h.kind.value for h in found.hops if h.space.host == "host1"] == [
+        "container",
+        "interface",
+        "underlay",
+    ]
+
+
 def test_healthy_path_lists_every_hop_without_problems():
     found = trace_forward_path()
     assert list_hop_problems(found) == []

@@ -20,7 +20,6 @@ from overweave.fleet.interface.advertise import ENGINE_PORT
 from overweave.remote.audit import format_timestamp
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.net.namespaces import belongs_to_overlay
 from overweave.remote.facts.store.records import NODES_PREFIX
 from overweave.remote.steps import JoinGossip, Plan, Stage, abbreviate_names, make_plan
 
@@ -135,7 +134,7 @@ def _list_running_attachments(live: Live) -> Iterator[tuple[str, Attachment]]:
         for attached in live_host.attachments or ():
             id_ = attached.network
             on_overlay = id_ in live.networks or (
-                id_ and any(belongs_to_overlay(name, id_) for name in live_host.docker)
+                id_ and any(namespace.belongs_to(id_) for namespace in live_host.docker.values())
             )
             if attached.running and attached.endpoint and on_overlay:
                 yield host, attached
@@ -167,7 +166,7 @@ def _check_vni_conflicts(live: Live, metadata: BackupMetadata) -> Iterator[Findi
     for host, live_host in live.hosts.items():
         for name, namespace in live_host.docker.items():
             network = next(
-                (network for network in metadata.networks if belongs_to_overlay(name, network.id)), None
+                (network for network in metadata.networks if namespace.belongs_to(network.id)), None
             )
             for vni in sorted({link.vni for link in namespace.vxlans()}):
                 owner = owners.get(vni)

@@ -13,7 +13,6 @@ from overweave.fleet.fault import Fault
 from overweave.fleet.places import Places
 from overweave.remote.facts.docker.docker_unit import STORE_FLAG, DockerUnit
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.net.namespaces import belongs_to_overlay
 from overweave.remote.steps import abbreviate_names
 
 
@@ -131,12 +130,12 @@ def check_lost_network_records(live: Live, places: Places) -> Iterator[Fault]:
     for host, live_host in live.hosts.items():
         if live.facts.hosts[host].member.there:
             continue
-        overlays = {name for name, namespace in live_host.docker.items() if namespace.vxlans()}
+        overlays = [namespace for namespace in live_host.docker.values() if namespace.vxlans()]
         for attached in live_host.attachments or ():
             id_ = attached.network
             if not attached.running or id_ in live.records.networks:
                 continue
-            if any(belongs_to_overlay(name, id_) for name in overlays):
+            if any(namespace.belongs_to(id_) for namespace in overlays):
                 users.setdefault((attached.network_name, id_), []).append(f"{attached.container} on {host}")
     for (name, id_), containers in users.items():
         seen = (

@@ -110,7 +110,7 @@ def gather_local_overlays(reader: Reader, host: HostFacts) -> LocalOverlayState:
     """
     if not isinstance(host.engine, Engine) or not host.engine.running or host.engine.swarm:
         return LocalOverlayState()
-    namespace_query = namespaces.build_namespace_query("", namespaces.OVERLAY_NETNS_GLOB)
+    namespace_query = namespaces.build_namespace_query("", namespaces.ALL_OVERLAYS)
     root = get_docker_data_root(host)
     listing, anonymous, egress = reader.ask(
         namespace_query.query,

@@ -24,11 +24,11 @@ from overweave.agent.model.records import (
     Route,
 )
 from overweave.checks.check.last_hop import capture_hops, describe_last_hop, describe_namespace, order_hops
+from overweave.checks.check.overlays import OverlayPaths
 from overweave.checks.probing.check_agents import CheckAgents
 from overweave.checks.probing.check_probes import ProbeOutcome
 from overweave.core.findings import Finding
 from overweave.core.grouping import group_by_key
-from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER
 from overweave.remote.firewall.rules import Packet
 
 from . import containers
@@ -39,32 +39,37 @@ from .walk import PathWalk
 class CauseSearch:
     """What the hosts saw while they repeated some failed probes; at most 16. It changes nothing on them."""
 
-    def __init__(self, agents: CheckAgents, results: Sequence[Result], probed: ProbeOutcome) -> None:
-        self._agents, self._probed = agents, probed
+    def __init__(
+        self, agents: CheckAgents, results: Sequence[Result], probed: ProbeOutcome, overlays: OverlayPaths
+    ) -> None:
+        self._agents, self._probed, self._overlays = agents, probed, overlays
         self._endpoints = {endpoint.id: endpoint for endpoint in probed.endpoints}
         ends = [
             self._endpoints[i] for r in results for i in (r.source_id, r.target_id) if i in self._endpoints
         ]
-        patterns = group_by_key(
-            (end.host, pattern)
+        paths = group_by_key(
+            (end.host, path)
             for end in ends
-            for pattern in (end.namespace, f"{DOCKER_NETNS_FOLDER}/*-{end.network_id[:8]}*")
+            for path in (end.namespace, overlays.find_path(end.host, end))
+            if path
         )
         hosts = {host for r in results for host in (r.source_host, r.target_host) if host}
-        agents.call_each({host: patterns.get(host, []) for host in hosts}, CheckRequests.watch_counters)
+        agents.call_each({host: paths.get(host, []) for host in hosts}, CheckRequests.watch_counters)
         self._lookups = {r: self._trace_lookup(r) for r in results if r.check in (LOOKUP, OUTSIDE_NAMES)}
-        self._hops = capture_hops(agents, results, self._endpoints)
+        self._hops = capture_hops(agents, results, self._endpoints, overlays)
         self._containers = {(end.host, end.namespace) for end in ends}
         self._places = {
             (host, path): place
             for host, states in agents.call(hosts, CheckRequests.read_namespaces).items()
             for path, state in states.items()
-            if (place := decode_place(host, path, describe_namespace(path, host, ends), state))
+            if (place := decode_place(host, path, describe_namespace(path, host, ends, overlays), state))
             and place.links
         }
 
     def describe_last_hop(self, result: Result) -> str:
-        return describe_last_hop(result, self._hops[result], self._endpoints) if result in self._hops else ""
+        if result not in self._hops:
+            return ""
+        return describe_last_hop(result, self._hops[result], self._endpoints, self._overlays)
 
     def find_cause(self, result: Result) -> Finding | None:
         # The search follows only IPv4.

@@ -29,6 +29,7 @@ from .numbers import (
     get_round_trip_ms,
     sanitise_measurement,
 )
+from .unseen import describe_unseen_hosts
 
 SCRIPT_PARTS = ("pairs", "grid", "details", "page", "check")
 """The parts of the page's script, in order."""
@@ -103,6 +104,7 @@ def _build_page_data(result: Matrix, ended_at: datetime) -> dict[str, Any]:
         ],
         "leftOut": {to_safe_line(check): count for check, count in result.left_out.items() if count},
         "impossible": list(result.impossible),
+        "unseen": describe_unseen_hosts(result),
         "withoutPerl": [to_safe_line(host) for host in result.without_perl],
         "isolation": [
             [to_safe_line(probe.source), to_safe_line(probe.target), to_safe_line(probe.reached)]

@@ -16,6 +16,7 @@ from overweave.checks.probing.verdict import Verdict
 from overweave.checks.proof.matrix import UNDERLAY_CHECKS, Matrix
 from overweave.core.printable import MAX_UNTRUSTED_LENGTH, to_safe_line
 from overweave.remote.audit import format_timestamp
+from overweave.remote.facts.net.overlay_namespaces import describe_unseen_namespace
 
 from .numbers import sanitise_measurement
 
@@ -35,6 +36,8 @@ def format_proof_junit(result: Matrix, ended_at: datetime) -> str:
             verdict = pair.checks.get(check) if pair else None
             if pair and check not in pair.wanted:
                 skip_reason = NO_PYTHON if check in result.impossible else LEFT_OUT
+                if check == "vxlan" and source in result.unseen:
+                    skip_reason = describe_unseen_namespace(result.network, result.unseen[source])
                 SubElement(add_test_case(suite, name, verdict), "skipped", message=skip_reason)
             else:
                 add_test_case(suite, name, verdict, _format_failure_message(verdict))

@@ -49,6 +49,7 @@ from .numbers import (
     get_packet_loss,
     get_round_trip_ms,
 )
+from .unseen import describe_unseen_hosts
 
 DEFAULT_WIDTH = 80
 """The width if there is no terminal."""
@@ -97,6 +98,7 @@ def matrix(
             *_render_causes(result.causes),
             *_render_skipped_checks(result),
             *_render_no_python_warning(result),
+            *(Text(line, style=WARNING_STYLE) for line in describe_unseen_hosts(result)),
             *_render_isolation(result),
             *_render_cleartext_counts(result),
             *_render_outside_probes(result),

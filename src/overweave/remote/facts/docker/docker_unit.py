@@ -47,10 +47,10 @@ def query_engine_process(text: str, *arguments: str, private: bool = False) -> Q
 
 NAMESPACES_SCRIPT = """\
 readlink /proc/1/ns/net /proc/$pid/task/*/ns/net; echo
-stat -L -c 'net:[%i]' /run/docker/netns/* 2>/dev/null
+awk '$4 ~ /^net:/ { print $4 }' /proc/self/mountinfo
 """
-"""Prints the network namespaces of the host, of the engine's threads, and those that Docker created and still
-uses.
+"""Prints the network namespaces of the host, of the engine's threads, and those that are mounted, as
+Docker's are while it uses them.
 
 The host's is that of process 1, because the engine's first thread may be one that watches an overlay
 (measured).

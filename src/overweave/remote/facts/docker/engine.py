@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import field, replace
 
 from overweave.agent.model.engine_needs import EngineLack
@@ -9,7 +10,7 @@ from overweave.agent.model.labels import ROUTED_LABEL, SWARM_TASK_LABEL
 from overweave.core.errors import EngineError, EngineSilent
 from overweave.core.frozen import frozen
 from overweave.core.image_names import normalise_image_name
-from overweave.core.model import ETCD, OWN_LABELS
+from overweave.core.model import ETCD, OWN_LABELS, VNIS_OPTION
 from overweave.core.protocols import EngineReader, Json, call_ignoring_404
 from overweave.remote.facts.base.parsing import (
     get_nested,
@@ -155,6 +156,11 @@ class NetworkFact:
     pools: tuple[IpamPool, ...] = ()
     labels: dict[str, str] = field(default_factory=dict)
     instance: bool = False
+
+    @property
+    def vnis(self) -> tuple[int, ...]:
+        """The VNIs that a swarm has given the network. An engine with a cluster store shows none."""
+        return tuple(map(int, re.findall(r"\d{1,8}", self.options.get(VNIS_OPTION, ""), re.A)))
 
     @property
     def routed(self) -> str:

@@ -20,7 +20,7 @@ from overweave.core.protocols import Json, Reader
 from overweave.core.render import read_bundled_script
 from overweave.remote.facts.base.parsing import PARSE_ERRORS, describe_parse_error, get_text_at, require_text
 from overweave.remote.facts.net import namespaces
-from overweave.remote.facts.net.namespaces import HOST_NAMESPACE, OVERLAY_NETNS_GLOB, Namespace
+from overweave.remote.facts.net.namespaces import ALL_OVERLAYS, HOST_NAMESPACE, Namespace
 
 from . import containers
 from .containers import ContainerFact
@@ -98,7 +98,7 @@ def gather_networks(reader: Reader, *, devices: bool) -> HostNetworks:
     Raises `ConnectionProblem` and `CommandFailed`. An engine that does not answer is not an error.
     """
     name, mark = reader.host.name, secrets.token_hex(16)
-    namespace_queries = [namespaces.build_namespace_query(OVERLAY_NETNS_GLOB)]
+    namespace_queries = [namespaces.build_namespace_query(ALL_OVERLAYS)]
     if devices:
         namespace_queries.append(namespaces.build_namespace_query("", *SANDBOX_NETNS_GLOBS, links_only=True))
     result, container_result, *namespace_results = reader.ask(

@@ -1,12 +1,9 @@
-"""The network namespaces of a host, with their links, neighbours, FDB entries and routes.
-
-The engine has one for each overlay that the host uses, with a name like ``3-8a3fc0d1e2``: an epoch, and the
-first ten characters of the network's id. Each container also has one, whose name is twelve hex digits.
-"""
+"""The network namespaces of a host, with their links, neighbours, FDB entries and routes."""
 
 from __future__ import annotations
 
 import json
+import posixpath
 import secrets
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
@@ -21,13 +18,12 @@ from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.printable import to_safe_line
 from overweave.core.render import read_bundled_script
 
+from .overlay_namespaces import DOCKER_NETNS_FOLDER, FIND_OVERLAYS_SCRIPT, OverlayMount
+
 HOST_NAMESPACE = "host"
 """The name of the host's own namespace."""
-OVERLAY_NETNS_GLOB = "[0-9]*-*"
-"""Matches the namespaces of overlay networks."""
-DOCKER_NETNS_FOLDER = "/var/run/docker/netns"
-"""Docker's folder of namespaces. Those of overlays are named by epoch and id, and sandboxes have random
-names."""
+ALL_OVERLAYS = "overlay:"
+"""Asks for the namespaces of all overlays, or with a network's ID after it for those of that one."""
 
 
 @frozen
@@ -101,7 +97,9 @@ class NamespaceRoute:
 class Namespace:
     """A network namespace with its links, neighbours, FDB entries and routes.
 
-    ``inode`` identifies a namespace, which may have several paths.
+    - ``name``: its path, or the rest of that if it is in `DOCKER_NETNS_FOLDER`.
+    - ``inode``: what identifies a namespace, which may have several paths.
+    - ``network``: of an overlay's, the start of the network's ID, or "" if that is unknown; else None.
     """
 
     name: str
@@ -110,6 +108,19 @@ class Namespace:
     neighbours: tuple[Neighbour, ...]
     forwarding: tuple[FdbEntry, ...]
     routes: tuple[NamespaceRoute, ...]
+    network: str | None = None
+
+    @property
+    def path(self) -> str:
+        return get_namespace_path(self.name)
+
+    @property
+    def is_overlay(self) -> bool:
+        return self.network is not None
+
+    def belongs_to(self, network_id: str) -> bool:
+        """Return whether this is a namespace of the overlay with this ID."""
+        return OverlayMount(self.path, self.network or "").belongs_to(network_id)
 
     def link(self, name: str) -> Link | None:
         """Return the link with this name, or None."""
@@ -205,16 +216,14 @@ class NamespaceQuery:
 def build_namespace_query(*patterns: str, links_only: bool = False) -> NamespaceQuery:
     """Build the command that lists the links, neighbours, FDB entries and routes of network namespaces.
 
-    Each of ``patterns`` is a name or glob in Docker's netns directory, a path, or "" for the host's own
-    namespace. With ``links_only``, only links and their addresses are listed, without counters. That
-    starts a third as many processes, which matters with hundreds of namespaces.
+    Each of ``patterns`` is a name or glob in Docker's netns directory, a path, `ALL_OVERLAYS`, or "" for the
+    host's own namespace. With ``links_only``, only links and their addresses are listed, without counters.
+    That starts a third as many processes, which matters with hundreds of namespaces.
     """
     mark = secrets.token_hex(16)
     parts = "links" if links_only else "all"
-    return NamespaceQuery(
-        query_script(read_bundled_script("remote/facts/net/inspect-namespaces.sh"), mark, parts, *patterns),
-        mark,
-    )
+    script = FIND_OVERLAYS_SCRIPT + read_bundled_script("remote/facts/net/inspect-namespaces.sh")
+    return NamespaceQuery(query_script(script, mark, parts, *patterns), mark)
 
 
 def parse_host_namespaces(result: CommandResult, mark: str, host: str) -> dict[str, Namespace]:
@@ -237,7 +246,7 @@ def parse_namespaces(result: CommandResult, mark: str) -> dict[str, Namespace]:
     parts = result.stdout.split(f"{mark}\n")
     by_name = {}
     for start in range(0, len(parts) - 5, 5):
-        name, inode = _parse_name_and_inode(parts[start])
+        name, inode, network = _parse_header(parts[start])
         links, neighbours, forwarding, routes = (
             _parse_json_objects(part) for part in parts[start + 1 : start + 5]
         )
@@ -276,52 +285,31 @@ def parse_namespaces(result: CommandResult, mark: str) -> dict[str, Namespace]:
                 )
                 for raw in routes
             ),
+            network=network,
         )
     return by_name
 
 
-def build_overlay_glob(network_id: str) -> str:
-    """Return a glob for the namespaces of the overlay with this id. It may match others, too: see
-    `belongs_to_overlay`."""
-    return f"*-{network_id[:6]}*"
-
-
-def belongs_to_overlay(name: str, network_id: str) -> bool:
-    """Return whether Docker's network namespace ``name`` belongs to the overlay with this ID.
-
-    libnetwork names it NUMBER-ID, cut to 12 characters (``osl.GenerateKey``), so a longer number leaves
-    fewer characters of the ID.
-    """
-    number, dash, rest = name.partition("-")
-    return (
-        bool(dash and rest)
-        and number.isascii()
-        and number.isdigit()
-        and name == f"{number}-{network_id}"[:12]
-    )
-
-
-def parse_epoch(name: str) -> int:
-    """Return the number before the dash in the name of an overlay's namespace, or -1 if there is none."""
-    number = name.partition("-")[0]
-    return int(number) if number.isascii() and number.isdigit() else -1
+def get_namespace_path(name: str) -> str:
+    """Return the path of the namespace with this `Namespace.name`."""
+    return posixpath.join(DOCKER_NETNS_FOLDER, name)
 
 
 def find_newest_namespace(namespaces: Mapping[str, Namespace], network_id: str) -> Namespace | None:
-    """Return an overlay's current network namespace, whose name has the highest numeric prefix; None if it
-    has none.
+    """Return an overlay's current network namespace, which is listed last; None if none was found.
 
-    There can be several: an engine that is killed may leave a namespace behind, and gives the next a higher
-    number.
+    There can be several, because an engine that is killed may leave one behind.
     """
-    candidates = (namespace for name, namespace in namespaces.items() if belongs_to_overlay(name, network_id))
-    return max(candidates, key=lambda namespace: parse_epoch(namespace.name), default=None)
+    return next((n for n in reversed([*namespaces.values()]) if n.belongs_to(network_id)), None)
 
 
-def _parse_name_and_inode(part: str) -> tuple[str, int]:
-    """Parse a namespace's header line, NAME INODE. A malformed inode reads as 0."""
-    name, _, inode = part.strip().rpartition(" ")
-    return to_safe_line(name, 200), int(inode) if inode.isascii() and inode.isdigit() else 0
+def _parse_header(part: str) -> tuple[str, int, str | None]:
+    """Parse a namespace's header: NAME INODE, and for an overlay's a second line, "of NETWORK". A malformed
+    inode reads as 0."""
+    first, is_overlay, network = part.strip().partition("\nof")
+    name, _, inode = first.rpartition(" ")
+    number = int(inode) if inode.isascii() and inode.isdigit() else 0
+    return to_safe_line(name, 200), number, to_safe_line(network.strip(), 100) if is_overlay else None
 
 
 def _parse_json_objects(part: str) -> list[dict[str, Any]]:

@@ -1,8 +1,8 @@
 # Prints what decides the fate of a packet in a network namespace, without counters and without keys.
-# Arguments: a pattern for the namespace's path ("" for the host's own), and the most bytes to print.
+# Arguments: the namespace's path ("" for the host's own), and the most bytes to print.
 export PATH="$PATH:/usr/sbin:/sbin" LC_ALL=C
-space=
-for space in $1; do [ -e "$space" ] || exit 1; done
+space=$1
+[ ! "$space" ] || [ -e "$space" ] || exit 1
 show() { # TITLE COMMAND…
   echo "== $1"
   shift

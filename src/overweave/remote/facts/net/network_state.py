@@ -40,15 +40,12 @@ CONTAINER_POLICY_LINE = re.compile(
 IPTABLES_NFT_TABLE = re.compile(r"table ip6? (filter|nat|raw|mangle|security) ")
 
 
-def question(pattern: str) -> Question[list[str]]:
+def question(path: str) -> Question[list[str]]:
     """Build the query that dumps a namespace's network state as lines.
 
-    ``pattern`` matches the path of the namespace; "" is the host's own. A namespace that is gone has no
-    lines.
+    ``path`` is that of the namespace; "" is the host's own. A namespace that is gone has no lines.
     """
-    query = query_script(
-        read_bundled_script("remote/facts/net/network-state.sh"), pattern, str(MAX_STATE_BYTES)
-    )
+    query = query_script(read_bundled_script("remote/facts/net/network-state.sh"), path, str(MAX_STATE_BYTES))
     return Question((query,), lambda results: parse_state_lines(results[0].stdout))
 
 

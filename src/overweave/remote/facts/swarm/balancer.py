@@ -8,7 +8,7 @@ from ipaddress import IPv4Address
 from overweave.core.command import query, query_script
 from overweave.core.frozen import frozen
 from overweave.remote.facts.base.question import Question, make_success_question
-from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER
+from overweave.remote.facts.net.overlay_namespaces import DOCKER_NETNS_FOLDER
 
 HAS_IPVS = make_success_question(query_script("[ -e /proc/net/ip_vs ] || modprobe -n -q ip_vs"))
 """Tests whether IPVS is loaded or can be. The engine loads the module when it creates the first virtual

@@ -136,7 +136,9 @@ def test_restore_refuses_backup_that_lacks_network_in_use():
             endpoint="9" * 64,
         ),
     )
-    overlay.spaces[2]["1-bbbbbbbbbb"] = replace(make_overlay_namespace(2), links=(replace(VXLAN, vni=257),))
+    overlay.spaces[2]["1-bbbbbbbbbb"] = replace(
+        make_overlay_namespace(2), network="bbbbbbbbbb", links=(replace(VXLAN, vni=257),)
+    )
     assert list_errors(overlay, make_metadata()) == [
         (
             "restore.unknown",

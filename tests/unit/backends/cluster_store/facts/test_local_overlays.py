@@ -85,8 +85,8 @@ def test_invalid_creation_time_is_dropped():
 
 
 def test_subnet_gateway_and_vni_come_from_newest_namespace():
-    old = Namespace("1-ff28f29359", 1, (replace(VXLAN, vni=300), BRIDGE), (), (), ())
-    new = Namespace("2-ff28f29359", 2, (VXLAN, BRIDGE), (), (), ())
+    old = Namespace("1-ff28f29359", 1, (replace(VXLAN, vni=300), BRIDGE), (), (), (), "ff28f29359")
+    new = Namespace("2-ff28f29359", 2, (VXLAN, BRIDGE), (), (), (), "ff28f29359")
     spaces = {space.name: space for space in (old, new)}
     (segment,) = local_overlays.list_overlay_subnets(spaces, NETWORK)
     assert segment == OverlaySubnet(segment.subnet, "10.211.0.1", 256, 1450)
@@ -98,7 +98,7 @@ def test_subnet_gateway_and_vni_come_from_newest_namespace():
     [(), (BRIDGE,), (VXLAN,), (replace(VXLAN, port=8472), BRIDGE), (replace(VXLAN, vni=0), BRIDGE)],
 )
 def test_namespace_without_both_bridge_and_docker_vxlan_device_yields_no_overlay_subnets(links):
-    spaces = {"1-ff28f29359": Namespace("1-ff28f29359", 1, links, (), (), ())}
+    spaces = {"1-ff28f29359": Namespace("1-ff28f29359", 1, links, (), (), (), "ff28f29359")}
     assert list(local_overlays.list_overlay_subnets(spaces, NETWORK)) == []
 
 
@@ -128,7 +128,7 @@ class CannedHost:
 
 HOST_LINKS = ("host 1", '[{"ifname": "lo"}]', "[]", "[]", "[]")
 OVERLAY_LINKS = (
-    "1-ff28f29359 2",
+    "1-ff28f29359 2\nof ff28f29359",
     '[{"ifname": "br0", "addr_info": [{"family": "inet", "local": "10.211.0.1", "prefixlen": 16}]},'
     ' {"ifname": "vxlan0", "master": "br0", "mtu": 1450,'
     ' "linkinfo": {"info_kind": "vxlan", "info_data": {"id": 256, "port": 4789}}}]',

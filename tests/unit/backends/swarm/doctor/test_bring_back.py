@@ -9,7 +9,7 @@ from tests.unit.checks.doctor.swarmed import DEVICE, SWARM_NAMESPACE, VNI, Swarm
 from tests.unit.sessions import FakeSessionFleet
 
 from overweave.backends.swarm.doctor.bring_back import plan_stray_rejoin
-from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER
+from overweave.remote.facts.net.overlay_namespaces import DOCKER_NETNS_FOLDER
 from overweave.remote.steps import JoinSwarm, RemoveVxlan
 
 LEFTOVER_VXLAN = make_link("vx-001001-aaaaa", "vxlan", vni=VNI, port=4789)

@@ -56,6 +56,7 @@ function more() {
   if (proof.impossible.length) {
     byId("more").append(make("div", [make("h2", "Not checked"), make("p", `${proof.impossible.join(", ")}, and the underlay of these hosts: there is no Python on ${proof.withoutPerl.join(", ")}.`)]));
   }
+  for (const line of proof.unseen) byId("more").append(make("p", line));
   if (proof.isolation.length) byId("more").append(folded("Isolation", ["from", "must not reach", "answered"], proof.isolation.map(([a, b, c]) => [a, b, c || "nothing"]), proof.isolation.some((tried) => tried[2])));
   if (proof.egress.length) byId("more").append(folded("Egress from the anchors", ["from", "to", "result", "why"], proof.egress, proof.egress.some((row) => row[2] === "failed")));
   if (proof.traffic.length) byId("more").append(folded(`Packets between the hosts (${proof.encryption})`, ["from", "in clear", "encrypted", "wrong"], proof.traffic.map(([a, b, c, d]) => [a, b, c, d || "nothing"]), proof.traffic.some((row) => row[3])));
