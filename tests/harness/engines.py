@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -23,3 +24,13 @@ def choose_engines(engines: Sequence[str], like: Sequence[str] = ()) -> list[str
 def find_engine_program(name: str) -> Path | None:
     """Return the folder's program of this name, if there is a folder and it has one."""
     return ENGINE_FOLDER / name if ENGINE_FOLDER and (ENGINE_FOLDER / name).is_file() else None
+
+
+def read_current_version() -> str:
+    """Return how the version starts on the hosts that a test boots as Docker 28: ``28.``, or the folder's."""
+    if not ENGINE_FOLDER:
+        return f"{FOLDER_ENGINE}."
+    said = subprocess.run(
+        (ENGINE_FOLDER / "dockerd", "--version"), capture_output=True, text=True, check=True
+    )
+    return said.stdout.split()[2].partition(".")[0] + "."

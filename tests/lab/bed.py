@@ -38,6 +38,7 @@ from tests.lab.host_state import (
 from tests.lab.outcome import (
     CommandOutcome,
 )
+from tests.lab.overlays import loop_over_overlays
 from tests.lab.preloaded import Preloaded, select_variables
 
 from overweave.backends.cluster_store.facts.credentials import OPERATOR_TOKEN_FILE
@@ -223,7 +224,7 @@ class Bed:
     def vni(self, name: str = "host1") -> int:
         """Return the VNI of a host's only overlay. A store that had other overlays before assigns higher
         ones."""
-        spaces = "for space in /run/docker/netns/1-*; do nsenter --net=$space ip -d -o link; done"
+        spaces = loop_over_overlays("nsenter --net=$space ip -d -o link")
         (number,) = re.findall(r" vxlan id (\d+) ", self.do(name, spaces))
         return int(number)
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+from tests.lab.overlays import loop_over_overlays
+
 from overweave.lab.waiting import wait_for
 
 FOLDER = "/etc/overweave/tunnel"
@@ -26,7 +28,7 @@ until grep -qs listening /tmp/captured; do sleep 0.05; done
   ip route replace default via $router table 52
   ip rule add pref 7 lookup 52
   docker exec {container} ping -c 2 -i 0.2 -W 1 $inner || :
-  for ns in /var/run/docker/netns/1-*; do nsenter --net=$ns ip neighbour; done > /tmp/neighbours || :
+  ({list_neighbours}) > /tmp/neighbours || :
   timeout 0.5 bash -c ": > /dev/tcp/$peer/7946" || :
   # The capture has all that was before this packet.
   bash -c "echo > /dev/udp/$router/9"
@@ -67,6 +69,7 @@ def capture_leaked_packets(bed, *, guarded=True):
         peer=get_advertised_address(bed, "host1"),
         router=bed.lab.host("host3").address,
         inner=inner,
+        list_neighbours=loop_over_overlays("nsenter --net=$space ip neighbour"),
         container=get_anchor_name("host2"),
         lock="/run/overweave-guard/lock" if guarded else "/dev/null",
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 from contextlib import contextmanager
@@ -17,6 +18,16 @@ OTHER_COMPOSE = os.environ.get("OVERWEAVE_TEST_COMPOSE") or find_engine_program(
 """A Compose program that replaces that of the hosts, whatever their engine."""
 BUILDX = os.environ.get("OVERWEAVE_TEST_BUILDX") or find_engine_program("docker-buildx")
 """A buildx program for the hosts, which have none."""
+SWITCH_STORE = """\
+docker save {image} > /root/image.tar
+systemctl stop docker docker.socket containerd
+# The store can't lie on the host's own overlay.
+mountpoint -q /var/lib/containerd || mount -t tmpfs none /var/lib/containerd
+mkdir -p /etc/docker
+echo '{settings}' > /etc/docker/daemon.json
+systemctl start docker
+docker load < /root/image.tar
+"""
 SERVER = """\
 x-server: &server
   image: IMAGE
@@ -35,15 +46,14 @@ def create_project_bed(engine, folder, like=()):
         yield bed
 
 
-def use_containerd_store(bed, name):
-    """Switch a new host to Docker's other image store. That can't lie on the host's own overlay."""
-    bed.do(name, f"docker save {bed.image} > /root/image.tar; systemctl stop docker docker.socket containerd")
-    bed.do(
-        name,
-        "mount -t tmpfs none /var/lib/containerd; mkdir -p /etc/docker; "
-        """echo '{"features": {"containerd-snapshotter": true}}' > /etc/docker/daemon.json; """
-        "systemctl start docker; docker load < /root/image.tar",
-    )
+def use_containerd_store(bed, *names):
+    """Give the named hosts of a new bed the containerd store, and all others overlay2, whichever is their
+    engine's default."""
+    for name in (host.name for host in bed.hosts):
+        wanted = name in names
+        if ("containerd.snapshotter" in bed.do(name, "docker info -f {{.DriverStatus}}")) != wanted:
+            settings = json.dumps({"features": {"containerd-snapshotter": wanted}})
+            bed.do(name, SWITCH_STORE.format(image=bed.image, settings=settings))
 
 
 @dataclass

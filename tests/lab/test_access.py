@@ -10,6 +10,7 @@ import threading
 from itertools import takewhile
 
 import pytest
+from tests.harness.engines import read_current_version
 from tests.lab.bed import COMMAND_TIMEOUT_SECONDS
 from tests.lab.host_state import get_persistent_state
 from tests.lab.marks import on_current
@@ -200,7 +201,7 @@ def test_sudo_password_is_prompted_once_and_wrong_password_fails(bed):
     ask = ("--prompt-for-sudo-password", "status", "-H", "pwops@host1,pwops@host2")
     status, shown = run_in_terminal(bed, *ask, answers=[(prompt, SUDO_PASSWORD)])
     assert status in (0, 1), shown
-    assert re.search(r"host2  28\.\S+ up", shown), shown
+    assert re.search(rf"host2  {re.escape(read_current_version())}\S+ up", shown), shown
     assert SUDO_PASSWORD not in shown
     status, shown = run_in_terminal(bed, *ask, answers=[(prompt, "wrong")])
     assert status == 3

@@ -8,6 +8,7 @@ import time
 import pytest
 from tests.lab import drill
 from tests.lab.outcome import ALL_PAIRS_GREEN
+from tests.lab.overlays import enter_overlay
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -100,7 +101,7 @@ def test_boot_unit_writes_missing_fdb_entry(populated):
         "docker inspect --format '{{range .NetworkSettings.Networks}}{{.NetworkID}} {{.MacAddress}}{{end}}' "
         "app-host1-always",
     ).split()
-    fdb_command = f"nsenter --net=$(ls -t /var/run/docker/netns/*-{network[:10]} | head -n 1) bridge fdb"
+    fdb_command = f"{enter_overlay(network)} bridge fdb"
     vtep = populated.lab.host("host1").address
     populated.do("host2", f"{fdb_command} del {mac} dev vxlan0 dst {vtep} self; systemctl restart {UNIT}")
     entry_prefix = f"{mac} dev vxlan0 dst {vtep} "

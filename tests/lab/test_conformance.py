@@ -15,6 +15,7 @@ from tests.lab.bed import CHECKOUT, OVERWEAVE, open_bed
 from tests.lab.host_state import diff_full_state, diff_persistent_state
 from tests.lab.marks import CURRENT, mark_long
 from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.overlays import loop_over_overlays
 from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.core import registry
@@ -28,12 +29,12 @@ TWO_HOSTS_GREEN = "2 of 2 directed pairs green"
 METRICS_URL = "http://127.0.0.1:9789/metrics"
 # Not wget, which crashes in the busybox of Debian 11.
 FETCH = r"printf 'GET /hostname HTTP/1.0\r\n\r\n' | nc -w 2 {} 80 | grep -q ' 200 '"
-FLUSH_FORWARDING_ENTRIES = """\
+FLUSH_FDB = """\
+nsenter --net=$space bridge fdb show | awk '/ dst / { print $1, $3 }' |
+  while read -r mac device; do nsenter --net=$space bridge fdb delete $mac dev $device self; done"""
+FLUSH_FORWARDING_ENTRIES = f"""\
 ! systemctl stop overweave-routed 2> /dev/null || exec ip route flush proto 87
-for ns in /var/run/docker/netns/1-*; do
-  nsenter --net=$ns bridge fdb show | awk '/ dst / { print $1, $3 }' |
-    while read -r mac device; do nsenter --net=$ns bridge fdb delete $mac dev $device self; done
-done
+{loop_over_overlays(FLUSH_FDB)}
 """
 
 

@@ -7,6 +7,7 @@ import re
 import pytest
 from tests.lab import swarms
 from tests.lab.outcome import ALL_PAIRS_GREEN
+from tests.lab.overlays import list_overlay_namespaces
 
 from overweave.lab.waiting import wait_for
 
@@ -21,12 +22,13 @@ systemctl reset-failed docker
 systemctl restart --no-block docker
 """
 COUNT_PANICS = "journalctl -u docker -o cat | grep -c level=panic || :"
-CREATE_STALE_VXLAN_DEVICE = """\
-for space in /run/docker/netns/*-*; do nsenter --net="$space" ip link del vxlan0 || :; done
+CREATE_STALE_VXLAN_DEVICE = f"""\
+for space in $( {list_overlay_namespaces()} ); do nsenter --net="$space" ip link del vxlan0 || :; done
 ip -d link | grep -q 'vxlan id 4097 ' || ip link add vx-001001-aaaaa type vxlan id 4097 dstport 4789
 """
 """Creates the device that an engine leaves if it dies while building the overlay. The real panic only
-sometimes hits that moment."""
+sometimes hits that moment. The engine may have left no namespace; one that is overlooked keeps the VNI, so
+the second line fails."""
 
 
 def test_corrupt_raft_log_is_reported_and_printed_fix_restores_manager(tmp_path):

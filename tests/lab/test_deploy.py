@@ -185,7 +185,7 @@ def check_no_engine_thread_is_lost(bed):
         pid=$(systemctl show -p MainPID --value docker.service)
         readlink /proc/$pid/task/*/ns/net | sort -u
         echo
-        { stat -L -c 'net:[%i]' /run/docker/netns/*; readlink /proc/1/ns/net; } | sort -u
+        { find /run/docker/netns ! -type d -exec stat -L -c 'net:[%i]' {} +; readlink /proc/1/ns/net; }
     """
     for host in bed.hosts:
         threads, _, used = bed.do(host.name, script).partition("\n\n")

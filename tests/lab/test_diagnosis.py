@@ -7,13 +7,14 @@ from dataclasses import dataclass, field
 import pytest
 from tests.lab.marks import CURRENT, CURRENT_ID
 from tests.lab.outcome import ALL_PAIRS_GREEN, load_json_report
+from tests.lab.overlays import enter_overlay
 from tests.lab.slot import NET
 
 from overweave.checks.proof.rules import RULES
 
 pytestmark = pytest.mark.lab
 
-IN_OVERLAY = "nsenter --net=$(ls /var/run/docker/netns/1-*)"
+IN_OVERLAY = enter_overlay()
 ANCHOR = "$(docker ps -qf label=io.overweave.anchor)"
 IN_ANCHOR = f"nsenter --net=/proc/$(docker inspect -f '{{{{.State.Pid}}}}' {ANCHOR})/ns/net"
 INNER_TCP = "-p udp --dport 4789 -m u32 --u32 '56&0xFF=6'"

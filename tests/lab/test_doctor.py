@@ -15,6 +15,7 @@ from contextlib import closing, contextmanager
 import pytest
 from tests.lab.bed import CONSUL_CURL
 from tests.lab.outcome import load_json_report, make_directed_pairs
+from tests.lab.overlays import enter_overlay
 from tests.lab.slot import NET
 
 from overweave.lab import faults
@@ -24,7 +25,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 HOSTS = ("host1", "host2", "host3")
 NOTHING_TO_DO = "nothing to do\nhealthy: "
-DEFINE_INSIDE = 'in=$(ls -d /run/docker/netns/*-*); inside() { nsenter --net=$in "$@"; };'
+DEFINE_INSIDE = f'inside() {{ {enter_overlay()} "$@"; }};'
 
 
 @pytest.fixture(scope="module")

@@ -5,16 +5,20 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 from pathlib import Path
 
 import pytest
+from tests.harness.engines import choose_engines, read_current_version
 from tests.lab.bed import CHECKOUT, open_bed
 from tests.lab.host_state import diff_full_state, diff_persistent_state
 from tests.lab.outcome import NOTHING_TO_DO
 from tests.lab.pages import parse_page_steps
 from tests.lab.slot import SLOT, create_fresh_lab
 
-from overweave.core.errors import DeadlineExceeded
+from overweave.core.errors import DeadlineExceeded, LabUnavailable
+from overweave.lab import Lab, faults
+from overweave.lab.image import ensure_engine_image
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
@@ -61,14 +65,14 @@ def retry_until_success(bed, host, command):
 def check_swarm_is_chosen(mixed):
     versions = {host.name: mixed.at(host.name).version()["Version"] for host in mixed.hosts}
     newest = versions.pop("host4")
-    assert newest.startswith("28."), "of a Debian that still changes"
+    assert newest.startswith(read_current_version()), "of a Debian that still changes"
     assert versions == {"host1": "20.10.5+dfsg1", "host2": "20.10.24+dfsg1", "host3": "26.1.5+dfsg1"}
     listed = [line.split() for line in mixed.fab("lab.list").ok().out.splitlines()]
     assert [line[1:3] for line in listed if line[0] == LAB_NAME] == [
         ["host1", "20.10-consul"],
         ["host2", "20.10-etcd"],
         ["host3", "26"],
-        ["host4", "28"],
+        ["host4", *choose_engines(["28"])],
     ]
     output = mixed.fab("backends").ok().out
     assert "auto: swarm, for host2 has Docker 20.10.24+dfsg1, built without Consul, and 2 more" in output, (
@@ -182,3 +186,23 @@ def test_overlay_across_four_engine_versions_supports_kamal_and_compose(mixed):
     run_kamals_commands(mixed)
     run_compose_project_on_two_hosts(mixed)
     destroy_without_a_trace(mixed)
+
+
+@pytest.mark.long
+def test_engine_from_a_folder_outlasts_the_folder_a_power_loss_and_growth(tmp_path):
+    folder, subnet = tmp_path / "docker", f"10.98.{70 + SLOT}.0/24"
+    folder.mkdir()
+    (folder / "dockerd").write_bytes(b"\x7fELF for another processor")
+    with pytest.raises(LabUnavailable, match="must be built for Linux and this machine's processor"):
+        Lab.up(LAB_NAME, hosts=1, subnet=subnet, engines=[str(folder)])
+    shutil.copy(ensure_engine_image("26", print).rootfs / "usr/sbin/dockerd", folder)
+    lab = create_fresh_lab(LAB_NAME, hosts=1, subnet=subnet, engines=[str(folder)], like=["debian", "fresh"])
+    with open_bed(lab, tmp_path) as bed:
+        shutil.rmtree(folder)
+        faults.power_off(lab.hosts[0])
+        bed.lab = Lab.up(LAB_NAME, hosts=2)
+        bed.do("host2", "apt-get update; apt-get install -y docker.io docker-cli; systemctl start docker")
+        for name in ("host1", "host2"):
+            versions = bed.do(name, "docker version -f '{{.Server.Version}} {{.Client.Version}}'")
+            assert re.match(r"26\.\S+ 28\.", versions)
+            assert bed.do(name, "stat -f -c %T /var/lib/containerd") != "overlayfs\n"

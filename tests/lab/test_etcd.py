@@ -11,6 +11,7 @@ from tests.lab import drill
 from tests.lab.bed import open_bed
 from tests.lab.host_state import diff_full_state, diff_persistent_state
 from tests.lab.outcome import NOTHING_TO_DO, load_json_report
+from tests.lab.overlays import loop_over_overlays
 from tests.lab.pages import run_page
 from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.variety import vary_hosts
@@ -158,11 +159,11 @@ def test_etcd_server_rejoins_after_power_loss_stop_and_data_loss(etcd):
     assert etcd.fab("doctor").ok().out.startswith("healthy: ")
 
 
-ABORT_NEXT_STOP = """\
+ABORT_NEXT_STOP = f"""\
 cat > /run/abort-stop <<'END'
 rm /run/abort-stop
-containers=$(docker inspect -f '{{.State.Pid}}' $(docker ps -q -f network=overweave))
-for namespace in /run/docker/netns/*-*; do umount -l "$namespace"; rm "$namespace"; done
+containers=$(docker inspect -f '{{{{.State.Pid}}}}' $(docker ps -q -f network=overweave))
+{loop_over_overlays("umount -l $space; rm $space")}
 kill -KILL $MAINPID $containers
 END
 mkdir -p /run/systemd/system/docker.service.d

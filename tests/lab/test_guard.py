@@ -10,6 +10,7 @@ from tests.lab.bed import open_bed
 from tests.lab.host_state import diff_persistent_state
 from tests.lab.marks import on_current
 from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.overlays import enter_overlay
 from tests.lab.policies import start_echo_server
 from tests.lab.requests_by_name import run_request_clients
 from tests.lab.slot import SLOT, create_fresh_lab
@@ -46,8 +47,8 @@ def injects(bed, stranger, host, container):
     """Return whether a machine's own VXLAN device gets a ping into a container."""
     (settings,) = json.loads(bed.do(host, f"docker inspect {container}"))
     endpoint = settings["NetworkSettings"]["Networks"]["overweave"]
-    space = f"/run/docker/netns/*-{endpoint['NetworkID'][:9]}*"
-    vni = bed.do(host, f"nsenter --net=$(ls {space}) ip -d -o link | sed -n 's/.* vxlan id //p'").split()[0]
+    inside = enter_overlay(endpoint["NetworkID"])
+    vni = bed.do(host, f"{inside} ip -d -o link | sed -n 's/.* vxlan id //p'").split()[0]
     count = f"nsenter -n -t {settings['State']['Pid']} nstat -asz IcmpInEchos"
     before, target = bed.do(host, count), endpoint["IPAddress"]
     bed.do(

@@ -6,6 +6,7 @@ import pytest
 from tests.lab.bed import open_bed
 from tests.lab.host_state import diff_persistent_state
 from tests.lab.outcome import NOTHING_TO_DO, load_json_report
+from tests.lab.overlays import loop_over_overlays
 from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.lab import Lab, faults
@@ -17,11 +18,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 NAMES = ("host1", "host2", "host3", "host4")
 INITIAL_HOSTS = NAMES[:3]
 NET = f"10.98.{120 + SLOT}"
-COUNT_FDB_ENTRIES = """\
-for space in $(ls /var/run/docker/netns | grep -E '^[0-9]+-'); do
-  nsenter --net=/var/run/docker/netns/$space bridge fdb show
-done | grep -c ' dst %s ' || true
-"""
+LIST_FDB_ENTRIES = loop_over_overlays("nsenter --net=$space bridge fdb show")
 
 
 @pytest.fixture(scope="module")
@@ -58,9 +55,7 @@ def run_with_report(bed, *words):
 def assert_address_forgotten(bed, address, *names):
     """Assert that none of the named hosts knows the address any more, and that a deployment does nothing."""
     host_options = ("-H", ",".join(names))
-    assert {name: bed.do(name, COUNT_FDB_ENTRIES % address).strip() for name in names} == dict.fromkeys(
-        names, "0"
-    )
+    assert [name for name in names if f" dst {address} " in bed.do(name, LIST_FDB_ENTRIES)] == []
     ran, state = run_with_report(bed, "store-status", *host_options)
     assert address not in {engine["node"].partition(":")[0] for engine in state["engines"]}, ran
     # A new server votes when Consul has watched it for 10 s.

@@ -20,8 +20,7 @@ AFTER_JOB = "depends_on: {job: {condition: service_completed_successfully}}"
 def hosts(tmp_path_factory):
     """The first host has overlay2, and the others have the containerd store."""
     with create_project_bed(CURRENT, tmp_path_factory.mktemp("stores")) as bed:
-        for name in ("host2", "host3"):
-            use_containerd_store(bed, name)
+        use_containerd_store(bed, "host2", "host3")
         yield bed
 
 

@@ -28,7 +28,7 @@ ENABLE_CONTAINERD_SNAPSHOTTER = """\
 echo '{"features": {"containerd-snapshotter": true}}' > /etc/docker/daemon.json
 systemctl stop docker containerd
 # A lab host's root is an overlay, which can't hold another.
-mount -t tmpfs tmpfs /var/lib/containerd
+mountpoint -q /var/lib/containerd || mount -t tmpfs tmpfs /var/lib/containerd
 systemctl start containerd docker
 docker info | grep -q containerd.snapshotter
 """

@@ -7,6 +7,7 @@ import shutil
 import signal
 
 import pytest
+from tests.harness.engines import read_current_version
 from tests.lab.bed import open_bed
 from tests.lab.marks import on_current
 from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
@@ -69,7 +70,7 @@ def test_install_refuses_dockerd_outside_path_and_suggests_symlink(clean):
     assert (ran.status, ran.out) == (4, "")
     assert "Docker is installed as /opt/engine/dockerd, and root's PATH has no dockerd" in ran.said
     clean.do("host2", ran.said.split("`")[1])
-    assert "host2  28." in clean.fab("status", "-H", "host2").out
+    assert f"host2  {read_current_version()}" in clean.fab("status", "-H", "host2").out
 
 
 @pytest.mark.long

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from tests.lab.marks import mark_long, on_both, on_current
 from tests.lab.outcome import load_json_report
+from tests.lab.overlays import list_overlay_namespaces
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -26,8 +27,9 @@ ip -o link | awk -F': ' '{ print $2 }' | sort
 ss -Hlntu | awk '{ print $1, $5 }' | sort
 ps -e -o comm= | grep -xE 'perl|python3.*' || true
 """
-LIST_FDB_AND_NEIGHBOURS = """\
-for ns in /run/docker/netns/*; do
+LIST_FDB_AND_NEIGHBOURS = f"""\
+{list_overlay_namespaces()} > /dev/null
+for ns in $(find /run/docker/netns ! -type d); do
     # Docker 20.10 keeps the empty file of a removed container for up to a minute.
     nsenter --net=$ns bridge fdb show || continue
     nsenter --net=$ns ip neigh show nud permanent

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
+from tests.harness.engines import read_current_version
 from tests.lab.bed import open_bed
 from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 from tests.lab.slot import LAB, SLOT, create_fresh_lab
@@ -159,7 +160,7 @@ class TestProfileProperties:
         assert says("su ops -c 'sudo -n id -u'") == "0\n"
         assert "uutils" in says("date --version")
         assert " version 3.2." in says("rsync --version")
-        assert says("docker info --format '{{.ServerVersion}}'").startswith("28.")
+        assert says("docker info --format '{{.ServerVersion}}'").startswith(read_current_version())
         # The first boot's hold on the lock may be over by now.
         says("rm /var/lib/lab-upgraded; systemctl restart unattended-upgrades")
         assert "(unattended-upgr)" in says("! apt-get install wireguard-tools 2>&1")
@@ -180,7 +181,7 @@ class TestProfileProperties:
         assert says(". /etc/os-release; echo $ID $ID_LIKE") == "rhel-stand-in rhel centos fedora\n"
         says("dnf -y install wireguard-tools docker-ce; systemctl start docker; wg genkey")
         assert says("rpm -qf /usr/bin/wg").startswith("wireguard-tools-")
-        assert says("docker info --format '{{.ServerVersion}}'").startswith("28.")
+        assert says("docker info --format '{{.ServerVersion}}'").startswith(read_current_version())
 
     def test_fresh_profile_lacks_docker_until_installed_with_apt(self, kinds):
         def says(script):

@@ -7,6 +7,7 @@ from tests.lab.bed import CONSUL_CURL
 from tests.lab.host_state import diff_full_state
 from tests.lab.marks import CURRENT, on_both, on_current
 from tests.lab.outcome import ALL_PAIRS_GREEN, find_red_pairs, load_json_report
+from tests.lab.overlays import enter_overlay
 from tests.lab.slot import NET
 
 pytestmark = pytest.mark.lab
@@ -78,7 +79,7 @@ def test_connectivity_proof_falls_back_to_busybox_on_host_without_python(deploye
 def test_deploy_retries_connectivity_proof_until_hosts_learn_container_locations(deployed):
     """This imitates a restart after which an engine learns of other containers only when all checks are
     over."""
-    inside = "nsenter --net=$(ls /var/run/docker/netns/1-*)"
+    inside = enter_overlay()
     veth = f"$({inside} ip -o link show type veth | sed 's/^[0-9]*: \\([^@]*\\)@.*/\\1/')"
     deployed.do("host1", f"{CONSUL_CURL} -X DELETE http://127.0.0.1:8500/v1/kv/overweave/proven/overweave")
     deployed.do("host2", f"{inside} ip link set {veth} nomaster")

@@ -15,6 +15,7 @@ from jsonschema import Draft202012Validator
 from prometheus_client.parser import text_string_to_metric_families
 from tests.lab.bed import CHECKOUT
 from tests.lab.outcome import ALL_PAIRS_GREEN, load_json_report
+from tests.lab.overlays import list_overlay_namespaces, read_network_id
 from tests.lab.slot import NET
 
 pytestmark = pytest.mark.lab
@@ -135,8 +136,10 @@ def test_networks_report_matches_engine_and_kernel_state(shop):
     host1 = report["trees"][0]
     networks = {network["name"]: network for network in host1["networks"]}
     sandboxes = {sandbox["key"]: sandbox for sandbox in host1["sandboxes"]}
+    overlay = shop.do("host1", list_overlay_namespaces(read_network_id("overweave"))).split()[-1]
+    assert overlay.endswith(f"/{networks['overweave']['namespace'].rpartition('/')[2]}")
     nsenter_options = {
-        "overweave": f"--net=/var/run/docker/netns/{networks['overweave']['namespace']}",
+        "overweave": f"--net={overlay}",
         "shop": "-t 1 -n",
     }
     for name, network in (("web", "overweave"), ("db", "shop")):

@@ -15,7 +15,9 @@ pytestmark = [pytest.mark.lab, on_current]
 HOSTS = ("host1", "host2")
 CLEANUP_SCRIPT = "docker ps -aq | xargs -r docker rm -f; docker network prune -f"
 """Removes what an aborted page has left behind."""
-REMOVE_STALE_SANDBOXES = "for its in /var/run/docker/netns/*; do umount $its || true; rm -f $its; done"
+REMOVE_STALE_SANDBOXES = (
+    "for its in $(find /run/docker/netns ! -type d); do umount $its || :; rm -f $its; done"
+)
 """Removes the sandboxes left by engines that earlier tests killed, which `overweave networks --tree` would
 show. Some are no longer mounted."""
 

@@ -9,6 +9,7 @@ import pytest
 from tests.lab import drill, swarms
 from tests.lab.marks import mark_long
 from tests.lab.outcome import ALL_PAIRS_GREEN
+from tests.lab.overlays import enter_overlay, read_network_id
 
 from overweave.lab.waiting import wait_for
 
@@ -16,8 +17,7 @@ pytestmark = pytest.mark.lab
 PING_ALL_APPS = ("sh", "-ec", "for n in 1 2 3; do ping -c 1 -w 1 app-host$n; done")
 MISDIRECT_FDB_ENTRY = """\
 systemctl stop overweave-boot
-space=/run/docker/netns/1-$(docker network inspect -f '{{{{.Id}}}}' overweave | head -c 10)
-nsenter --net=$space bridge fdb replace {mac} dev vxlan0 dst {vtep} self permanent
+{inside} bridge fdb replace {mac} dev vxlan0 dst {vtep} self permanent
 """
 PIN_ADDRESS = """\
 systemctl stop overweave-boot overweave-restart
@@ -81,7 +81,8 @@ def test_containers_restart_and_reconnect_after_fleet_power_loss(engine, manager
 
         # A power loss causes this only rarely.
         mac = bed.do("host2", "docker exec app-host2 cat /sys/class/net/eth0/address").strip()
-        bed.do("host3", MISDIRECT_FDB_ENTRY.format(mac=mac, vtep=bed.hosts[0].address))
+        inside = enter_overlay(read_network_id("overweave"))
+        bed.do("host3", MISDIRECT_FDB_ENTRY.format(inside=inside, mac=mac, vtep=bed.hosts[0].address))
         assert not all_talk()
         bed.do("host3", "systemctl restart overweave-boot")
         wait_for(all_talk, 60, "the corrected FDB entry")

@@ -9,6 +9,7 @@ import re
 import signal
 
 import pytest
+from tests.lab import overlays
 from tests.lab.bed import COMMAND_TIMEOUT_SECONDS, DROP_IN, ENGINE_DOWN_ERRORS
 from tests.lab.host_state import diff_persistent_state
 from tests.lab.marks import CURRENT, CURRENT_ID, on_current
@@ -51,9 +52,8 @@ def list_failed_units(bed):
 
 
 def list_overlay_namespaces(bed):
-    """Return each host's mounted overlay namespaces. An engine deletes an unmounted one's file up to a minute
-    later."""
-    return {h.name: re.findall(r"/netns/(\d+-\w+)", bed.do(h.name, "cat /proc/1/mounts")) for h in bed.hosts}
+    """Return each host's mounted overlay namespaces, of which it may have none."""
+    return {h.name: bed.do(h.name, f"{overlays.list_overlay_namespaces()} || :").split() for h in bed.hosts}
 
 
 def assert_deploy_rolls_back(bed, *messages, status=5, late_statuses=(), more=()):

@@ -7,6 +7,7 @@ import re
 
 import pytest
 from tests.lab.marks import CURRENT, on_both, on_current
+from tests.lab.overlays import list_overlay_namespaces, read_network_id
 from tests.lab.slot import NET
 from tests.lab.swarm_drill import HEALED_SECONDS, NODES
 
@@ -154,10 +155,7 @@ def test_trace_resolves_alias_and_probes_port(shop):
 def test_trace_locates_each_fault_and_prints_working_fix(shop):
     mac = {n: inspect_endpoint(shop, h, n)["MacAddress"] for h, n in (("host1", "web"), ("host2", "db"))}
     address = inspect_endpoint(shop, "host2", "db")["IPAddress"]
-    spaces = {
-        h: f"nsenter --net=/var/run/docker/netns/{find_overlay_namespace(shop, h)}"
-        for h in ("host1", "host2")
-    }
+    spaces = {h: f"nsenter --net={find_overlay_namespace(shop, h)}" for h in ("host1", "host2")}
     sandbox = f"nsenter --net=/proc/{read_container_pid(shop, 'host1', 'web')}/ns/net"
     port = run_trace(shop, "web", "db", status=0)["there"]["hops"][2]["name"]
 
@@ -293,6 +291,5 @@ def read_container_pid(bed, host, name):
 
 
 def find_overlay_namespace(bed, host):
-    """Return the name of the overlay's namespace. A swarm has a second one, for ingress."""
-    network = "$(docker network inspect -f '{{slice .Id 0 10}}' overweave)"
-    return bed.do(host, f"ls /var/run/docker/netns | grep -- -{network}").strip()
+    """Return the path of the overlay's namespace. A swarm has a second one, for ingress."""
+    return bed.do(host, list_overlay_namespaces(read_network_id("overweave"))).split()[-1]

@@ -15,6 +15,7 @@ from typing import TypeVar
 
 from tests.lab.bed import Bed
 from tests.lab.campaign.faults import CONTAINER, HOST, OVERLAY
+from tests.lab.overlays import list_overlay_namespaces
 
 NETWORKS = FIRST, SECOND = "overweave", "campaign"
 ROLES = {"web": ((FIRST,), 8080), "db": ((SECOND,), 8081), "api": (NETWORKS, 8082)}
@@ -135,9 +136,9 @@ class Site:
         overlay."""
         with closing(self.bed.at(spot.app.host)) as engine:
             network = engine.inspect_network(spot.network)["Id"]
-        found = self.bed.do(spot.app.host, f"find /run/docker/netns -name '*-{network[:8]}*'").split()
+        found = self.bed.do(spot.app.host, f"{list_overlay_namespaces(network)} || :").split()
         places = {HOST: "/proc/1/ns/net", CONTAINER: f"/proc/{spot.app.pid}/ns/net"}
-        return places | ({OVERLAY: found[0]} if found else {})
+        return places | ({OVERLAY: found[-1]} if found else {})
 
     def variables(self, spot: FaultLocation, namespaces: dict[str, str]) -> dict[str, str]:
         app, peer = spot.app, spot.peer
