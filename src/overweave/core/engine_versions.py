@@ -13,6 +13,10 @@ FIRST_WITH_ENGINE_ID_FILE = (22, 6)
 FIRST_HARMED_BY_RELOAD, FIRST_RELOADING_ADDRESSES = (28,), (29, 3)
 """Between them, a reload loses the engine's addresses, and no container with `host-gateway` starts until it
 restarts (moby/moby#52060)."""
+FIRST_WITH_NFTABLES, FIRST_SWARM_WITH_NFTABLES = (29,), (29, 10)
+"""Between them, an engine with the firewall backend nftables refuses swarm mode."""
+NEWEST_TESTED = (29, 10)
+"""The newest series of Docker on which the lab tests have run."""
 
 
 def parse_docker_version(text: str) -> tuple[int, ...]:

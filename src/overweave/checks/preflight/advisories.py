@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import cache
 
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
-from overweave.core.engine_versions import parse_docker_version
-from overweave.core.findings import Finding, Severity
+from overweave.core.engine_versions import NEWEST_TESTED, parse_docker_version
+from overweave.core.findings import Finding, Severity, note
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED, VXLAN_PORT
 from overweave.core.render import read_bundled_script
@@ -139,6 +139,19 @@ def check_engine_advisories(facts: FleetFacts, assumed_condition: str = "") -> l
         if advisory.affects_version(parse_docker_version(engine.version))
         and advisory.applies_to_host(facts, name, assumed_condition)
     ]
+
+
+def check_engines_tested(facts: FleetFacts) -> Iterator[Finding]:
+    """Note once for the whole fleet the versions of Docker that are newer than any that was tested."""
+    versions = {engine.version for _, engine in _iter_engines(facts)}
+    if newer := [version for version in versions if parse_docker_version(version)[:2] > NEWEST_TESTED]:
+        yield note(
+            "engine.untested",
+            f"Docker {', '.join(sorted(newer, key=parse_docker_version))}: "
+            f"this Overweave was tested up to {'.'.join(map(str, NEWEST_TESTED))}",
+            matters="the proof still judges by packets, but `doctor` and `trace` may explain less",
+            fix="look for a newer Overweave",
+        )
 
 
 def check_upgrade_advisories(facts: FleetFacts, target_version: str) -> list[Finding]:

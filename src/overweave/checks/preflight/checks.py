@@ -73,6 +73,7 @@ CHECKS: tuple[Check, ...] = (
     systemd.check_engine_units,
     hidden_containers.check_hidden_containers,
     advisories.check_engine_advisories,
+    advisories.check_engines_tested,
     kernel.check_kernel_link_types,
     kernel.check_esp_support,
     kernel.check_kernel_settings,

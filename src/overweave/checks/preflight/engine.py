@@ -10,6 +10,8 @@ from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.engine_versions import (
     FIRST_HARMED_BY_RELOAD,
     FIRST_RELOADING_ADDRESSES,
+    FIRST_SWARM_WITH_NFTABLES,
+    FIRST_WITH_NFTABLES,
     parse_docker_version,
 )
 from overweave.core.frozen import frozen
@@ -18,7 +20,6 @@ from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
 
 ENVIRONMENT_FILES = "/etc/default/docker /etc/sysconfig/docker"
-FIRST_WITH_NFTABLES = (29,)
 
 
 @frozen
@@ -112,10 +113,12 @@ SWARM_BLOCKING_SETTINGS = (LIVE_RESTORE, NFTABLES)
 
 def list_swarm_blocking_settings(host: HostFacts) -> list[SwarmBlockingSetting]:
     found = [setting for setting in SWARM_BLOCKING_SETTINGS if setting.is_on(host)]
-    # Both allow it: an engine that writes no rules, and the feature for those who want to try it.
+    # Older engines allow it if they write no rules, or have the feature for those who want to try it.
     features = host.daemon_json.settings.get("features")
     has_nftables_feature = isinstance(features, dict) and features.get("swarm-nftables") is True
-    if NFTABLES in found and (has_nftables_feature or is_iptables_disabled(host)):
+    version = parse_docker_version(host.engine.version) if isinstance(host.engine, Engine) else ()
+    is_allowed = version >= FIRST_SWARM_WITH_NFTABLES or has_nftables_feature or is_iptables_disabled(host)
+    if NFTABLES in found and is_allowed:
         found.remove(NFTABLES)
     return found
 

@@ -172,6 +172,21 @@ def test_known_docker_bug_is_shown_by_both_preflight_and_backends_commands():
 
 
 @pytest.mark.parametrize(
+    ("versions", "named"),
+    [
+        (("26.1.5+dfsg1", "29.10.2", "29.10.17"), []),
+        (("29.11.0", "28.5.2", "29.11.0"), ["29.11.0"]),
+        (("100.0.1", "30.0.0-rc.1", "29.10.2"), ["30.0.0-rc.1, 100.0.1"]),
+    ],
+)
+def test_engines_newer_than_the_tested_ones_get_one_note_for_the_fleet(versions, named):
+    findings = run_preflight_checks(make_swarm_facts(*versions))
+    assert [(f.severity, f.host, f.seen) for f in findings if f.check == "engine.untested"] == [
+        ("note", "", f"Docker {newer}: this Overweave was tested up to 29.10") for newer in named
+    ]
+
+
+@pytest.mark.parametrize(
     ("now", "to", "told"),
     [
         ("26.1.5", "27", []),
@@ -179,7 +194,8 @@ def test_known_docker_bug_is_shown_by_both_preflight_and_backends_commands():
         ("28.1.1", "28.2", ["28.2 loses"]),
         ("28.2.2", "28.3", []),
         ("28.5.2", "29.0.1", ["29.0.1 refuses", "29.0.1 keeps", "29.0.1 can't"]),
-        ("28.5.2", "29", ["29, in", "29, in", "29 refuses", "29 keeps", "29 can't"]),
+        ("28.5.2", "29", ["29, in", "29, in", "29 refuses", "29 keeps", "29, in"]),
+        ("28.5.2", "29.10", ["29.10 refuses", "29.10 keeps"]),
     ],
 )
 def test_upgrade_lists_only_newly_applicable_advisories(now, to, told):

@@ -125,6 +125,8 @@ def make_too_old_finding(version):
         ({"version": "29.0.1", "firewall": "nftables+firewalld"}, make_nftables_finding(IPTABLES + RESTART)),
         ({"version": "29.0.1", "firewall": "iptables"}, None),
         ({"version": "28.5.2", "firewall": "nftables"}, None),
+        ({"version": "29.9.3", "firewall": "nftables"}, make_nftables_finding(IPTABLES + RESTART)),
+        ({"version": "29.10.0", "firewall": "nftables", "daemon_json": NFTABLES}, None),
         ({"version": "29.0.1", "daemon_json": NFTABLES}, make_nftables_finding(IPTABLES + RESTART)),
         ({"version": "29.0.1", "daemon_json": NFTABLES | {"iptables": False}}, None),
         ({"version": "29.0.1", "daemon_json": NFTABLES | {"features": {"swarm-nftables": True}}}, None),
