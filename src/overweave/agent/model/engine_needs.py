@@ -8,6 +8,8 @@ from __future__ import annotations
 from shlex import quote
 from typing import NamedTuple
 
+from .docker_insides import CONTAINERD_SOCKET, DATA_ROOT, OWN_CONTAINERD_FOLDER
+
 CHECK = "engine.needs"
 STOPPED, FAILING, HANGING, MASKED = "stopped", "failing", "hanging", "masked"
 PROGRAM, SOCKET, READ_ONLY, NO_INODES = "program", "socket", "read-only", "no-inodes"
@@ -15,10 +17,11 @@ CONTAINERD_UNIT = "containerd.service"
 WITH_CALL, WITH_DISK = "call", "disk"
 """The script's options: to call containerd, which takes longer than all the rest, and to look at the disk."""
 
-SCRIPT = r"""
+_PLACES = f"system={CONTAINERD_SOCKET} inner={OWN_CONTAINERD_FOLDER} root={DATA_ROOT}"
+_LOOK = r"""
 case $overweave_unit in *LoadState=loaded*) ;; *) exit 0 ;; esac
 set -f
-options=" $* " system=/run/containerd/containerd.sock
+options=" $* "
 lacks() { printf '%s\n' "$@"; exit 0; }
 is_masked() { [ "/etc/systemd/system/$1" -ef /dev/null ] || [ "/run/systemd/system/$1" -ef /dev/null ]; }
 is_bound() { grep -qs " 00010000 .* \(/var\)\?${1#/var}\$" /proc/net/unix; }
@@ -56,7 +59,7 @@ if [ "${pid:-0}" = 0 ]; then
   require_unmasked docker.socket Requires=.*docker.socket
   exit 0
 fi
-address= runtime=runc root=/var/lib/docker key= is_unread=
+address= runtime=runc key= is_unread=
 for word in $(cat /etc/docker/daemon.json "/proc/$pid/cmdline" 2> /dev/null | tr '\0=":,' '     '); do
   case ${key#--}=$word in
   containerd=/*) address=$word ;;
@@ -70,10 +73,14 @@ done
 case $overweave_unit in *ActiveState=active*) is_up=1 ;; *) is_up= ;; esac
 # Without that flag, an engine that finds no containerd at its start runs and restarts one of its own.
 has_own_containerd() {
-  [ -e /run/docker/containerd/containerd.pid ] ||
+  [ -e $inner/containerd.pid ] ||
     { ! is_bound $system && (set +f; grep -qs "^[0-9]* ([a-z-]*containe[a-z]*) . $pid " /proc/[0-9]*/stat); }
 }
-[ "$address$is_unread" ] || [ ! "$is_up" ] || has_own_containerd || address=$system
+if is_bound $inner/containerd.sock && [ ! -e $inner/containerd.pid ]; then
+  address= # It has containerd inside, and then ignores the flag.
+else
+  [ "$address$is_unread" ] || [ ! "$is_up" ] || has_own_containerd || address=$system
+fi
 if [ "$address" ] && ! is_bound "$address" && ! timeout 1 ctr -a "$address" version > /dev/null 2>&1; then
   [ "${address#/var}" = $system ] || lacks stopped "$address"
   require_program containerd containerd
@@ -106,6 +113,7 @@ case $options in *' disk '*)
   case $(stat -f -c '%c %d' "$root") in [1-9]*' 0') lacks no-inodes "$root" ;; esac
 esac
 """
+SCRIPT = _PLACES + _LOOK
 """Prints the fields of the first `EngineLack`, one in a line. It needs dockerd's ``$pid``, and in
 ``$overweave_unit`` the LoadState and ActiveState of docker.service, as `systemctl show` prints them."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from overweave.agent.model.docker_insides import CONTAINERD_ROOT, OWN_CONTAINERD_FOLDER, OWN_CONTAINERD_ROOT
 from overweave.core.command import CommandResult, query_script
 from overweave.core.frozen import frozen
 from overweave.remote.facts.base.parsing import parse_uint
@@ -16,18 +17,19 @@ RUNTIME_FOLDER = "/run"
 RUN_FULL_HINT = "make room: `du -ax /run | sort -n | tail` shows what fills it"
 
 # A folder that is missing would be created in the nearest one that exists.
-_FREE_SPACE_SCRIPT = """\
+_FREE_SPACE_SCRIPT = f"""\
 if [ "$1" = containerd ]; then
     shift
-    # An engine that starts its own containerd gives it this file.
-    own=/run/docker/containerd/containerd.toml
-    root=$(containerd $([ ! -e $own ] || echo --config $own) config dump 2> /dev/null |
-        sed -n 's/^root *= *.\\(.*\\).$/\\1/p')
-    set -- "${root:-/var/lib/containerd}" "$@"
+    if grep -qs '{OWN_CONTAINERD_FOLDER}/containerd.sock$' /proc/net/unix; then
+        root=$1/{OWN_CONTAINERD_ROOT}
+    else
+        root=$(containerd config dump 2> /dev/null | sed -n 's/^root *= *.\\(.*\\).$/\\1/p')
+    fi
+    set -- "${{root:-{CONTAINERD_ROOT}}}" "$@"
 fi
 for path; do
     folder=$path
-    while [ ! -e "$folder" ]; do folder=${folder%/*}; folder=${folder:-/}; done
+    while [ ! -e "$folder" ]; do folder=${{folder%/*}}; folder=${{folder:-/}}; done
     echo "$path"
     stat -f -c '%S %a %c %d' "$folder" || echo
     if [ -w "$folder" ]; then echo yes; else echo no; fi
