@@ -43,7 +43,7 @@ from overweave.fleet.networks import list_networks
 from overweave.fleet.session import Session
 from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.swarm.balancer import HAS_IPVS, MISSING_IPVS_HINT
+from overweave.remote.facts.swarm.balancer import HAS_IPVS, MISSING_IPVS_HINT, select_hosts_needing_ipvs
 
 from .calls import check_calls
 from .causes.search import CauseSearch
@@ -163,20 +163,18 @@ def probe_and_explain(
     return (
         probed,
         failure_groups,
-        [*iter_probe_findings(probed, closed.rules), *_check_balancers(session, failure_groups), *calls],
+        [
+            *iter_probe_findings(probed, closed.rules),
+            *_check_balancers(session, facts, failure_groups),
+            *calls,
+        ],
     )
 
 
-def _check_balancers(session: Session, failure_groups: Sequence[Failure]) -> list[Finding]:
-    """Report the hosts with failed service probes whose kernel has no IPVS."""
-    hosts = sorted(
-        {
-            host
-            for failure in failure_groups
-            if failure.check in (VIRTUAL_ADDRESS, MESH_PORT)
-            for host in failure.hosts
-        }
-    )
+def _check_balancers(session: Session, facts: FleetFacts, failure_groups: Sequence[Failure]) -> list[Finding]:
+    """Report the hosts with failed service probes whose kernel lacks the IPVS that their engine needs."""
+    failures = (failure for failure in failure_groups if failure.check in (VIRTUAL_ADDRESS, MESH_PORT))
+    hosts = select_hosts_needing_ipvs(facts, sorted({host for failure in failures for host in failure.hosts}))
     has_ipvs = session.each(hosts, lambda host: ask_all(session.hosts[host], HAS_IPVS)[HAS_IPVS]).all()
     message = "its kernel has no IPVS, which virtual addresses and the routing mesh need"
     return [

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network
 
+from overweave.agent.model.docker_insides import BRIDGE_CHAIN, BRIDGES_TABLE, ISOLATION_COMMENT
+from overweave.remote.facts.net.firewall import Firewall
 from overweave.remote.facts.net.namespaces import Namespace
 
 from .ends import (
@@ -110,17 +112,8 @@ def build_bridge_hop(host_bridge: HostBridge, network: TracedNetwork) -> Hop:
             HopKind.BRIDGE, host_bridge.space, host_bridge.name, description, (), (HopProblem(symptom, fix),)
         )
     problems = list(check_link_up(link, host_bridge.space, carrier=False))
-    # An engine adds this rule for a network with enable_icc=false, or for its own icc=false.
-    isolation_rule = f"-i {host_bridge.name} -o {host_bridge.name} -j DROP"
-    rules = (
-        rule.text
-        for table in host_bridge.side.firewall.tables
-        for chain in table.chains.values()
-        for rule in chain.rules
-    )
-    # With a negated -i, it is the rule by which Docker 28 keeps other networks out of every bridge.
-    if not host_bridge.space.path and any(
-        rule.endswith(isolation_rule) and not rule.endswith(f"! {isolation_rule}") for rule in rules
+    if not host_bridge.space.path and (
+        isolation_rule := find_isolation_rule(host_bridge.side.firewall, link.name)
     ):
         problems.append(
             HopProblem(
@@ -133,6 +126,22 @@ def build_bridge_hop(host_bridge: HostBridge, network: TracedNetwork) -> Hop:
     )
     # Frames between ports are limited by the MTU of the ports, not of the bridge.
     return replace(hop, mtu=0)
+
+
+def find_isolation_rule(firewall: Firewall, bridge: str) -> str:
+    """Return the rule that an engine adds for a network with enable_icc=false, or for its own icc=false; ""
+    if the bridge has none."""
+    in_iptables = f"-i {bridge} -o {bridge} -j DROP"
+    for table in firewall.tables:
+        for chain in table.chains.values():
+            is_of_bridge = (table.name, chain.name) == (BRIDGES_TABLE, BRIDGE_CHAIN.format(bridge))
+            for rule in chain.rules:
+                # With a negated -i, it is Docker 28's rule that keeps other networks out of every bridge.
+                if rule.text.endswith(in_iptables) and not rule.text.endswith(f"! {in_iptables}"):
+                    return in_iptables
+                if is_of_bridge and f'drop comment "{ISOLATION_COMMENT}"' in rule.text:
+                    return rule.text
+    return ""
 
 
 def _find_route_device(namespace: Namespace, address: str) -> str:

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
+from overweave.agent.model.docker_insides import BALANCER_NAMESPACE
 from overweave.checks.probing.syn_verdicts import format_sorted_names, judge_name
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.frozen import frozen
 from overweave.remote.facts.docker.containers import ContainerFact
-from overweave.remote.facts.swarm.balancer import MISSING_IPVS_HINT, Balancer, get_balancer_netns_path
+from overweave.remote.facts.swarm.balancer import IPVS, MISSING_IPVS_HINT, Balancer
 from overweave.remote.facts.swarm.services import SwarmService
 
 from . import on_host
@@ -27,7 +28,7 @@ class BalancerSandbox(ContainerFact):
     @property
     def sandbox(self) -> str:
         """The path of the load balancer's network namespace."""
-        return get_balancer_netns_path(self.endpoints[0].network_id)
+        return BALANCER_NAMESPACE.format(self.endpoints[0].network_id)
 
 
 def format_restart_hint(host: str) -> str:
@@ -56,26 +57,37 @@ def build_virtual_address_hop(balancer_end: PathEnd, service: SwarmService, tabl
     """Return the trace's hop for a swarm service's virtual IP in the load balancer's namespace
     (``balancer_end``).
 
-    ``table`` is the service's IPVS state, or None if the kernel has no IPVS.
+    ``table`` is None if the engine needs IPVS, and the kernel has none.
     """
+    tool, source = table.tool if table else IPVS, balancer_end.endpoint.address
+    marks = (f"mark {table.mark}",) if table and tool == IPVS else ()
     return Hop(
         HopKind.VIRTUAL,
         get_sandbox_namespace(balancer_end),
         service.virtual[balancer_end.endpoint.network_id],
-        f"IPVS picks a task for each connection, and sends it on from {balancer_end.endpoint.address}",
-        (f"mark {table.mark}", f"-> {format_sorted_names(table.targets) or 'no task'}") if table else (),
+        f"{tool} picks a task for each connection, and sends it on from {source}",
+        (*marks, f"-> {format_sorted_names(table.targets) or 'no task'}") if table else (),
         tuple(_check_balancer(balancer_end, service, table)),
+    )
+
+
+def build_unread_balancer_hop(balancer_end: PathEnd, service: SwarmService, version: str) -> Hop:
+    """Return the hop for a virtual IP that leads to tasks in a way that we can't read."""
+    return Hop(
+        HopKind.VIRTUAL,
+        get_sandbox_namespace(balancer_end),
+        service.virtual[balancer_end.endpoint.network_id],
+        f"the engine picks a task for each connection, and sends it on from {balancer_end.endpoint.address}",
+        (f"the table of Docker {version} can't be read",),
+        (),
     )
 
 
 def _check_balancer(
     balancer_end: PathEnd, service: SwarmService, table: Balancer | None
 ) -> Iterator[HopProblem]:
-    """Yield the problems of a host's IPVS load balancer for a service: a missing virtual address or mark,
-    forwarding turned off, and stale or missing tasks.
-
-    ``table`` is None if the kernel has no IPVS.
-    """
+    """Yield the problems of a host's load balancer for a service: a missing virtual address or mark,
+    forwarding turned off, and stale or missing tasks."""
     host, network, space = (
         balancer_end.side.host,
         balancer_end.endpoint.network_id,
@@ -89,26 +101,27 @@ def _check_balancer(
         fix = format_namespace_command(space, f"ip address add {virtual}/32 dev {balancer_end.link.name}")
         yield HopProblem(
             f"{balancer_end.link.name} does not have {virtual}",
-            fix if table.mark else format_restart_hint(host),
+            fix if table.knows_address else format_restart_hint(host),
         )
     if not table.forwards:
         yield HopProblem(
             "the namespace forwards no packets",
             format_namespace_command(space, "sysctl net.ipv4.ip_forward=1"),
         )
-    if not table.mark:
-        yield HopProblem(
-            f"no rule marks packets for {virtual}, so IPVS does not take them", format_restart_hint(host)
-        )
+    if not table.knows_address:
+        unmarked = f"no rule marks packets for {virtual}, so IPVS does not take them"
+        seen = unmarked if table.tool == IPVS else f"{table.tool} has no task for {virtual}"
+        yield HopProblem(seen, format_restart_hint(host))
         return
     if stale := table.targets - tasks.keys():
         yield HopProblem(
-            f"IPVS sends to {format_sorted_names(stale)}, where no task runs", format_restart_hint(host)
+            f"{table.tool} sends to {format_sorted_names(stale)}, where no task runs",
+            format_restart_hint(host),
         )
     if lacking := tasks.keys() - table.targets:
         fix = f"`docker service update --force {service.name}` on a manager replaces the tasks"
         yield HopProblem(
-            f"IPVS does not know {format_sorted_names(tasks[address] for address in lacking)}", fix
+            f"{table.tool} does not know {format_sorted_names(tasks[address] for address in lacking)}", fix
         )
 
 

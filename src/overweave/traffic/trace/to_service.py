@@ -6,12 +6,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from overweave.agent.model.docker_insides import BALANCER_PREFIX
 from overweave.checks.probing.service_tasks import PlacedService, find_tasks
 from overweave.checks.probing.syn_probes import Netns, SynProbe, SynRequest, send_probes
 from overweave.checks.probing.syn_verdicts import format_sorted_names, judge_probes
 from overweave.core.errors import Refused, UsageError
+from overweave.core.printable import to_safe_line
 from overweave.fleet.session import Session
-from overweave.remote.facts.base.parsing import normalize_ipv4, require_text, translate_parse_errors
+from overweave.remote.facts.base.parsing import (
+    get_text_at,
+    normalize_ipv4,
+    require_text,
+    translate_parse_errors,
+)
 from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.docker.containers import ContainerEndpoint, ContainerFact
 from overweave.remote.facts.swarm import balancer, nodes, services
@@ -25,13 +32,14 @@ from .through_balancer import (
     BALANCER_NAME,
     BalancerSandbox,
     build_dns_hop,
+    build_unread_balancer_hop,
     build_virtual_address_hop,
     extend_paths_to_client,
     format_restart_hint,
 )
 
 CALLS_PER_TASK = 12
-"""Calls for each task. Tasks take turns, but real clients take some of the turns away."""
+"""Calls for each task. With IPVS, real clients take some of the turns away, and nftables picks at random."""
 
 
 def list_swarm_services(session: Session) -> dict[str, tuple[str, str]]:
@@ -90,9 +98,12 @@ def trace_to_service(
     back = replace(result.back, source=placed.format_task_label(task))
     client_end, sender_end = gather_ends(session, (client, sender), endpoint.network_id)
     if sender is not client:
-        hop = build_virtual_address_hop(
-            sender_end, service, _read_ipvs_table(session, client.host, service, endpoint.network_id)
-        )
+        table = _read_balancer(session, client.host, service, endpoint.network_id)
+        if any(probe.task for probe in probes) and not (table and table.knows_address):
+            version = get_text_at(session.hosts[client.host].engine.info(), "ServerVersion")
+            hop = build_unread_balancer_hop(sender_end, service, to_safe_line(version, 40))
+        else:
+            hop = build_virtual_address_hop(sender_end, service, table)
         forward, back = extend_paths_to_client(
             client_end,
             sender_end,
@@ -146,7 +157,7 @@ def _find_balancer_sandbox(
     with translate_parse_errors(
         "the network's endpoints make no sense", f"`docker network inspect {client_endpoint.network}`"
     ):
-        raw = (network.get("Containers") or {}).get(f"lb-{client_endpoint.network}")
+        raw = (network.get("Containers") or {}).get(BALANCER_PREFIX + client_endpoint.network)
         if raw is None:
             return None
         address = normalize_ipv4(require_text(raw["IPv4Address"]).partition("/")[0])
@@ -168,13 +179,14 @@ def _find_balancer_sandbox(
     )
 
 
-def _read_ipvs_table(
+def _read_balancer(
     session: Session, host: str, service: SwarmService, network: str
 ) -> balancer.Balancer | None:
-    """Read a host's IPVS state for a service's virtual address. Return None if its kernel has no IPVS."""
+    """Read how a host balances a service's virtual address. Return None if it lacks the IPVS for that."""
     question = balancer.question(network, service.virtual[network])
     answers = ask_all(session.hosts[host], balancer.HAS_IPVS, question)
-    return answers[question] if answers[balancer.HAS_IPVS] else None
+    table = answers[question]
+    return table if table.tool != balancer.IPVS or answers[balancer.HAS_IPVS] else None
 
 
 def _call_service(

@@ -15,7 +15,7 @@ from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.machine import gather_machine
 from overweave.remote.facts.net.firewall import Firewall
-from overweave.remote.facts.swarm.balancer import HAS_IPVS, MISSING_IPVS_HINT
+from overweave.remote.facts.swarm.balancer import HAS_IPVS, MISSING_IPVS_HINT, select_hosts_needing_ipvs
 from overweave.remote.firewall.evaluate import PacketDrop, find_packet_drops
 from overweave.remote.firewall.remedy import describe_rule, format_allow_command
 from overweave.remote.firewall.rules import Packet, Table
@@ -58,9 +58,11 @@ def format_no_ipvs_hint(hosts: Iterable[str]) -> str:
     )
 
 
-def find_hosts_without_ipvs(session: Session) -> tuple[str, ...]:
-    has_ipvs = session.each(session.hosts, lambda n: ask_all(session.hosts[n], HAS_IPVS)[HAS_IPVS])
-    return tuple(name for name in session.hosts if has_ipvs.values.get(name) is False)
+def find_hosts_without_ipvs(session: Session, site: SwarmSite) -> tuple[str, ...]:
+    """Return the hosts whose kernel lacks the IPVS that their engine needs."""
+    hosts = select_hosts_needing_ipvs(site.facts, session.hosts)
+    has_ipvs = session.each(hosts, lambda n: ask_all(session.hosts[n], HAS_IPVS)[HAS_IPVS])
+    return tuple(name for name in hosts if has_ipvs.values.get(name) is False)
 
 
 def describe_blocking_rules(

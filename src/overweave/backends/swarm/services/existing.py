@@ -35,8 +35,8 @@ from .matrix import LARGE_ANSWER, NEEDS_IPVS, PathResult, UserServiceResult, Use
 from .site import SwarmSite, build_swarm_site
 
 PROBES_PER_TASK = (2, 12)
-"""SYN probes to a balancer for each task, in the first and the second try. Tasks take turns, but real clients
-take some of the turns away."""
+"""SYN probes to a balancer for each task, in the first and the second try. With IPVS, real clients
+take some of the turns away, and nftables picks at random."""
 GOSSIP_SECONDS = 1.0
 """Before the second try: a host that has just joined a network is still learning its names."""
 
@@ -202,7 +202,7 @@ def _add_failure_causes(session: Session, site: SwarmSite, proof: UserServicesPr
         for node, host in site.nodes.items()
     }
     no_ipvs_hosts = (
-        causes.find_hosts_without_ipvs(session)
+        causes.find_hosts_without_ipvs(session, site)
         if any(path.kind in NEEDS_IPVS for _, path in failed_paths)
         else ()
     )

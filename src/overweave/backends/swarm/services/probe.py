@@ -32,8 +32,10 @@ LARGE_ANSWER_SCRIPT = (
     f"head -c {LARGE_ANSWER_BYTES} /dev/zero"
 )
 MAX_CONNECTIONS = 64
-"""The maximum number of connections to a virtual address. Twice the number of replicas reaches each: they
-take turns."""
+"""The maximum number of connections to a virtual address."""
+CONNECTIONS_IN_TURN, CONNECTIONS_AT_RANDOM = 2, 12
+"""The connections for each replica that reach all of them. A random choice then misses a given one less than
+once in 100,000 runs."""
 
 
 @dataclass
@@ -171,11 +173,12 @@ def check_all_paths(
     """
     nodes, cancel = services.nodes, session.cancel
     writers = {name: session.hosts[name] for name in nodes.values()}
-    times = min(2 * len(nodes), MAX_CONNECTIONS)
 
     def check_from_host(caller: str) -> dict[str, Verdict]:
         """Call the test services from one host in all four ways, and return a verdict for each way."""
         robin, virtual = services.names
+        at_random = site.facts.engines[caller].balances_with_nftables
+        times, min_replicas = count_connections(len(nodes), at_random=at_random)
         lines = call(caller, {robin: 1, virtual: times})
         targets = {
             name: site.address(name, caller=caller)
@@ -186,7 +189,7 @@ def check_all_paths(
         return {
             ROUND_ROBIN: matrix.judge_round_robin(_parse_answers(lines, robin), nodes),
             VIRTUAL_ADDRESS: matrix.judge_virtual_address(
-                _parse_answers(lines, virtual), nodes, min_replicas=min(len(nodes), times // 2)
+                _parse_answers(lines, virtual), nodes, min_replicas=min_replicas
             ),
             HOST_PORT: matrix.judge_ports(
                 _call_ports(writers[caller], ports, cancel), nodes, needs_local_replica=True
@@ -206,6 +209,13 @@ def check_all_paths(
         for name, e in outcome.errors.items()
     }
     return outcome.values | failed_hosts
+
+
+def count_connections(replicas: int, *, at_random: bool) -> tuple[int, int]:
+    """Return how often to connect to a virtual address, and how many replicas must then answer."""
+    each = CONNECTIONS_AT_RANDOM if at_random else CONNECTIONS_IN_TURN
+    times = min(each * replicas, MAX_CONNECTIONS)
+    return times, times // each
 
 
 def _parse_answers(lines: Sequence[str], service: str) -> dict[str, tuple[str, ...]]:

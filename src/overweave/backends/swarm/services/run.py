@@ -125,7 +125,9 @@ def _add_failure_causes(
     mesh = [PublishedHostPort(port) for port in (running.mesh, running.large) if port]
     ports = {host: [PublishedHostPort(port, replicas.PORT), *mesh] for host, port in running.ports.items()}
     no_ipvs_hosts = (
-        causes.find_hosts_without_ipvs(session) if any(kind in NEEDS_IPVS for _, kind in proof.red) else ()
+        causes.find_hosts_without_ipvs(session, site)
+        if any(kind in NEEDS_IPVS for _, kind in proof.red)
+        else ()
     )
     return replace(
         proof,

@@ -7,6 +7,7 @@ from dataclasses import field, replace
 
 from overweave.agent.model.engine_needs import EngineLack
 from overweave.agent.model.labels import ROUTED_LABEL, SWARM_TASK_LABEL
+from overweave.core.engine_versions import FIRST_SWARM_WITH_NFTABLES, parse_docker_version
 from overweave.core.errors import EngineError, EngineSilent
 from overweave.core.frozen import frozen
 from overweave.core.image_names import normalise_image_name
@@ -102,6 +103,11 @@ class Engine:
     def swarm(self) -> bool:
         """Whether the engine is a member of a swarm."""
         return self.member.there
+
+    @property
+    def balances_with_nftables(self) -> bool:
+        """Whether its balancers pick a service's task at random with nftables, and not in turn with IPVS."""
+        return "nftables" in self.firewall and parse_docker_version(self.version) >= FIRST_SWARM_WITH_NFTABLES
 
     def speaks(self, kind: str) -> bool:
         """Return whether the engine was built with support for that kind of cluster store."""
