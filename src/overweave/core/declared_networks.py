@@ -7,6 +7,8 @@ from dataclasses import field
 from ipaddress import IPv4Address, IPv4Network, IPv6Network
 from typing import NamedTuple
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE
+
 from .frozen import frozen
 
 DECLARED_NETWORK_LABEL = "io.overweave.network"
@@ -19,7 +21,7 @@ COMPOSE_KEY_LABEL = "com.docker.compose.network"
 """Has a network's name in its Compose file."""
 STACK_LABEL = "com.docker.stack.namespace"
 """With this label, `docker stack deploy` uses a project's network, instead of failing to create it."""
-PREDEFINED_NETWORKS = ("bridge", "host", "none", "docker_gwbridge", "ingress")
+PREDEFINED_NETWORKS = ("bridge", "host", "none", GATEWAY_BRIDGE, "ingress")
 RESERVED_LABEL_PREFIX = "io.overweave."
 BRIDGE_NAME_OPTION = "com.docker.network.bridge.name"
 ICC_OPTION = "com.docker.network.bridge.enable_icc"

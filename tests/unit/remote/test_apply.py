@@ -11,8 +11,9 @@ import pytest
 from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, FakeStore, write_saved_image
 from tests.contract.gossip import GossipStream, Memberlist
 
-from overweave.agent.gossip.memberlist import PORT, GossipMember
+from overweave.agent.gossip.memberlist import GossipMember
 from overweave.agent.gossip.serf import SerfEndpoint
+from overweave.agent.model.docker_insides import GOSSIP_PORT
 from overweave.backends.cluster_store.steps.consul_servers import FORGET_SECONDS, ForgetAgent
 from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft, DisconnectEndpoint
 from overweave.backends.cluster_store.steps.store_keys import KeyWrite, PutKeys
@@ -96,7 +97,9 @@ class FakeFleet:
         for name in names:
             engine = Memberlist(f"node-{name}", IPv4Address(self[name].reached_at))
             self.gossip[name] = engine
-            self[name].listens[self[name].reached_at, PORT] = lambda engine=engine: GossipStream(engine)
+            self[name].listens[self[name].reached_at, GOSSIP_PORT] = lambda engine=engine: GossipStream(
+                engine
+            )
 
     def join(self, *names):
         return JoinGossip("", "why", {n: self[n].reached_at for n in names})
@@ -617,7 +620,7 @@ class HangUpOnPushStream:
 def test_gossip_join_timeout_names_host_that_closes_connection_when_sent_member_list(hosts):
     hosts.speak("a", "b")
     hosts.gossip["a"].merge(hosts.gossip["b"].members())
-    hosts["b"].listens[hosts["b"].reached_at, PORT] = lambda: HangUpOnPushStream(hosts.gossip["b"])
+    hosts["b"].listens[hosts["b"].reached_at, GOSSIP_PORT] = lambda: HangUpOnPushStream(hosts.gossip["b"])
     message = capture_error(lambda: hosts.do(hosts.join("a", "b")))
     assert message.startswith("not all engines see each other by gossip after 45 s: b does not see a\n")
 
@@ -627,7 +630,7 @@ def test_fetching_hosts_gossip_state_returns_its_members_or_none_without_valid_r
     found = fetch_gossip_view(hosts["a"], "10.0.0.1")
     assert (found.address, [m.name for m in found.members]) == (IPv4Address("10.0.0.1"), ["node-a"])
     assert fetch_gossip_view(hosts["b"], "10.0.0.2") is None
-    hosts["b"].listens["10.0.0.2", PORT] = lambda: NonGossipStream()
+    hosts["b"].listens["10.0.0.2", GOSSIP_PORT] = lambda: NonGossipStream()
     assert fetch_gossip_view(hosts["b"], "10.0.0.2") is None
 
 

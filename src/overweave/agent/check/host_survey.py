@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.linux.listeners import list_tcp_listeners
 from overweave.agent.model.addresses import HOLD_LABEL
+from overweave.agent.model.docker_insides import INGRESS_NAMESPACE
 from overweave.agent.model.labels import PROBE_LABEL, SWARM_TASK_LABEL
 from overweave.agent.model.record_json import is_ip
 from overweave.agent.model.records import RESERVED_ADDRESSES
@@ -21,7 +22,6 @@ from overweave.agent.runtime.start_errors import describe_start_error
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
 
-INGRESS_NAMESPACE = "/var/run/docker/netns/ingress_sbox"
 STOPPED_CONTAINERS_PATH = '/containers/json?filters={"status":["created","exited"]}'.replace('"', "%22")
 NETWORK_ERROR = re.compile(r"network|endpoint|IPv[46] address|address already in use", re.IGNORECASE)
 SWARM_ERROR = re.compile(r"attach(ing)? to network", re.IGNORECASE)

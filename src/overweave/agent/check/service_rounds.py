@@ -10,12 +10,13 @@ from binascii import crc32
 from typing import TYPE_CHECKING
 
 from overweave.agent.linux.namespaces import HOST_NAMESPACE
+from overweave.agent.model.docker_insides import INGRESS_NAMESPACE
 from overweave.agent.model.records import MESH_PORT, SERVICE_NAME, VIRTUAL_ADDRESS, Endpoint, Result
 from overweave.agent.probe.dns import RESOLVER
 from overweave.agent.probe.sender import Probe
 from overweave.agent.probe.syn import CLOSED, OPEN
 
-from .host_survey import INGRESS_NAMESPACE, MeshPort
+from .host_survey import MeshPort
 from .measurements import MeasurementOutcome, describe_failure, measure_tcp_reach
 from .name_measurements import describe_unresolved, query_name_servers
 from .planned import PlannedMeasurement, start_result_from

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import time
 
+from overweave.agent.model.docker_insides import CONTAINER_FILE
+
 from .old_copies import (
     PROJECT_LABEL,
     SERVICE_LABEL,
@@ -79,7 +81,7 @@ def main(action: str, path: str, root: str, container_id: str = "", attempts_fil
     if action == "collisions":
         stop_colliding_anchors()
         return 0
-    container = read_json(f"{root}/containers/{container_id}/config.v2.json")
+    container = read_json(f"{root}/{CONTAINER_FILE.format(container_id)}")
     attempts = Attempts(attempts_file)
     status = judge_placement(container, attempts) or release_addresses(path, container, attempts)
     attempts.save()

@@ -20,7 +20,9 @@ from collections.abc import Collection, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from ipaddress import IPv4Interface
 
-from .memberlist import MAX_ANSWER_BYTES, PORT, GossipMember, GossipState, push_pull
+from overweave.agent.model.docker_insides import GOSSIP_PORT
+
+from .memberlist import MAX_ANSWER_BYTES, GossipMember, GossipState, push_pull
 from .serf import SerfEndpoint, encode_serf_event, parse_event_clock
 
 TYPE_CHECKING = False
@@ -37,7 +39,7 @@ ENDPOINT_KEY_PREFIX = "docker/network/v1.0/endpoint/"
 def exchange_gossip_state(address: str, push: Iterable[GossipMember] = ()) -> GossipState | None:
     """Send the member records ``push`` to the gossip port of the Docker engine at ``address``. Return that
     engine's member list and Serf state, or None without a valid answer."""
-    port = int(os.environ.get("OVERWEAVE_GOSSIP_PORT") or PORT)
+    port = int(os.environ.get("OVERWEAVE_GOSSIP_PORT") or GOSSIP_PORT)
     with contextlib.suppress(OSError, ValueError):  # noqa: SIM117
         with socket.create_connection((address, port), CONNECT_SECONDS) as connection:
             return push_pull(connection, push)
@@ -58,7 +60,9 @@ def announce_endpoints(
     with contextlib.suppress(OSError, ValueError), socket.socket(type=socket.SOCK_DGRAM) as datagrams:
         time = parse_event_clock(state)
         for endpoint in endpoints:
-            datagrams.sendto(encode_serf_event(action, endpoint, time, tcp=False), (local_address, PORT))
+            datagrams.sendto(
+                encode_serf_event(action, endpoint, time, tcp=False), (local_address, GOSSIP_PORT)
+            )
 
 
 def parse_endpoint(vtep: str, network: str, endpoint: str, cidr: str, mac: str) -> SerfEndpoint:

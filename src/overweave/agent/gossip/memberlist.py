@@ -19,7 +19,6 @@ from typing import Protocol
 from .lzw import decompress
 from .msgpack import Truncated, Unpacker, pack
 
-PORT = 7946
 PUSH_PULL, USER, COMPRESSED = 6, 8, 9
 ALIVE = 0
 PUSH_PULL_SECONDS = 5.0

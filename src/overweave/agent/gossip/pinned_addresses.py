@@ -20,6 +20,7 @@ import os
 import re
 import socket
 
+from overweave.agent.model.docker_insides import CONTAINER_FILE
 from overweave.agent.model.pins import ANCHOR_LABEL, HOLD_LABEL, get_asked_address, is_our_pin, list_endpoints
 
 TYPE_CHECKING = False
@@ -64,7 +65,7 @@ def write_notes(path: str, root: str) -> None:
     """Note the networks on which each container takes any address. The notes of an unfinished boot still hold
     for the containers that have not started since."""
     former, notes = read_json(path), {}
-    for file in glob.iglob(f"{glob.escape(root)}/containers/*/config.v2.json"):
+    for file in glob.iglob(f"{glob.escape(root)}/{CONTAINER_FILE.format('*')}"):
         container = read_json(file)
         notes[container.get("ID", "")] = [
             network

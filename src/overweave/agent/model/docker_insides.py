@@ -1,7 +1,7 @@
 """What Overweave assumes of Docker beyond its documented API. tests/lab/test_docker_insides.py checks each
 value on a running engine, and names the tables and scripts that have further ones."""
 
-PID_FILE = "/run/docker.pid"
+ENGINE_PID_FILE = "/run/docker.pid"
 DATA_ROOT = "/var/lib/docker"
 KEY_FILE = "/etc/docker/key.json"
 
@@ -24,13 +24,15 @@ OWN_CONTAINERD_FOLDER = "/run/docker/containerd"
 DEFAULT_BRIDGE = "docker0"
 GATEWAY_BRIDGE = "docker_gwbridge"
 NETWORK_BRIDGE = "br-{:.12}"
+HOST_DEVICE_PATTERN = f"docker[0-9]+|{GATEWAY_BRIDGE}|br-[0-9a-f]{{12}}|veth.*"
 OVERLAY_BRIDGE = "br0"
 VXLAN_DEVICE_PATTERN = "vx-[0-9a-f]{6}-.+"
 
 # Files of namespaces, and the names that `docker network inspect` shows.
 INGRESS_NAMESPACE = "/var/run/docker/netns/ingress_sbox"
 BALANCER_NAMESPACE = "/var/run/docker/netns/lb_{:.9}"
-INGRESS_SANDBOX = "ingress-sbox"
+SANDBOX_SUFFIX = "-sbox"
+INGRESS_SANDBOX = f"ingress{SANDBOX_SUFFIX}"
 BALANCER_PREFIX = "lb-"
 GATEWAY_ENDPOINT_PREFIX = "gateway_"
 

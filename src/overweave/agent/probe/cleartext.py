@@ -35,6 +35,7 @@ from overweave.agent.linux.capture import (
 )
 from overweave.agent.linux.commands import run_command
 from overweave.agent.linux.sockets import get_address_family, read_pending_packets
+from overweave.agent.model.docker_insides import GOSSIP_PORT
 from overweave.agent.model.routed_config import BRIDGE, DEVICE
 from overweave.agent.runtime.loop import EventLoop
 from overweave.agent.runtime.protocol import report
@@ -43,7 +44,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from overweave.agent.linux.capture import Filter
 
-GOSSIP_PORT = 7946
 ENCRYPTED, WITH_CHECKSUM, LAST_TYPE = 10, 12, 13
 """Types of memberlist's messages."""
 WIREGUARD_DATA = 0x04000000

@@ -7,6 +7,7 @@ import struct
 from functools import partial
 
 from overweave.agent.linux.sockets import format_errno_name
+from overweave.agent.model.docker_insides import RESOLVER_ADDRESS
 from overweave.agent.runtime.loop import MAX_BURST, EventLoop
 
 from .sending import send_each
@@ -15,7 +16,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-RESOLVER = ("127.0.0.11", 53)
+RESOLVER = (RESOLVER_ADDRESS, 53)
 HEADER_BYTES, TYPE_A, TYPE_AAAA, CLASS_IN, RECURSE = 12, 1, 28, 1, 0x0100
 TYPE_PTR = 12
 FAMILIES = {(TYPE_A, 4): socket.AF_INET, (TYPE_AAAA, 16): socket.AF_INET6}

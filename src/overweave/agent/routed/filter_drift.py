@@ -9,6 +9,7 @@ from ipaddress import ip_network
 from typing import TYPE_CHECKING
 
 from overweave.agent.linux.conntrack import delete_unanswered_connections
+from overweave.agent.model.docker_insides import CHAIN_PREFIX, ISOLATION_CHAIN, USER_CHAIN
 from overweave.agent.model.routed_config import (
     GUARD_TABLE,
     NAMES_TABLE,
@@ -35,8 +36,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 GUARD_RECORD_FILE, FIREWALLD_RECORD_FILE = f"{RUN_FOLDER}/guard", f"{RUN_FOLDER}/firewalld"
-USER_JUMP, OWN_JUMP = "FORWARD -j DOCKER-USER", f"FORWARD -j {IPTABLES_CHAIN}"
-ISOLATION_CHAIN = "DOCKER-ISOLATION-STAGE-1"
+USER_JUMP, OWN_JUMP = f"FORWARD -j {USER_CHAIN}", f"FORWARD -j {IPTABLES_CHAIN}"
 OLD_COMMENT = "--comment overweave-routed"
 """Earlier versions had rules with this comment in INPUT and FORWARD."""
 NFT_BATCH = ("nft", "-f", "-")
@@ -154,7 +154,7 @@ def _find_forward_chain_drift(tool: str, wanted: list[str]) -> Iterator[Drift]:
         yield make_drift(f"lacks a rule in {IPTABLES_CHAIN}", f"-A {rule}")
     before, after = _split_at_user_jump(forward)
     if wanted and OWN_JUMP not in after:
-        description = "has our rule before DOCKER-USER" if OWN_JUMP in before else "lacks a rule in FORWARD"
+        description = f"has our rule before {USER_CHAIN}" if OWN_JUMP in before else "lacks a rule in FORWARD"
         yield make_drift(description, f"-I FORWARD {len(before) + 1} -j {IPTABLES_CHAIN}")
         before, after = _split_at_user_jump(_list_iptables_rules(tool, "FORWARD") or [])
         if OWN_JUMP not in after:
@@ -179,7 +179,9 @@ def _find_published_port_drift(config: RoutedConfig | None) -> Iterator[Drift]:
     found = [rule for rule in forward if rule in PUBLISHED_PORT_RULES]
     lines = [f"-D {rule}" for rule in found]
     before, after = _split_at_user_jump(forward)
-    end = next((index for index, rule in enumerate(after) if rule.startswith("FORWARD -j DOCKER-")), None)
+    end = next(
+        (index for index, rule in enumerate(after) if rule.startswith(f"FORWARD -j {CHAIN_PREFIX}-")), None
+    )
     if config and end is not None and _list_iptables_rules("iptables", ISOLATION_CHAIN):
         if sorted(found) == sorted(PUBLISHED_PORT_RULES) and set(found) <= set(after[:end]):
             return

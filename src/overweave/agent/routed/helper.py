@@ -24,6 +24,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NoReturn
 
 from overweave.agent.linux.namespaces import enter_namespace, load_system_call
+from overweave.agent.model.docker_insides import ENGINE_PID_FILE
 from overweave.agent.runtime.loop import EventLoop
 
 from .container_namespaces import NamespaceFollower
@@ -36,7 +37,6 @@ if TYPE_CHECKING:
 
 NET_ADMIN, NET_RAW, LAST_CAPABILITY = 12, 13, 63
 PR_CAPBSET_DROP, CAPABILITY_VERSION = 24, 0x20080522
-ENGINE_PID_FILE = "/var/run/docker.pid"
 PING_SECONDS, ANSWER_SECONDS = 10, 30
 """The helper may have to wait for a lock of the kernel, which a busy host holds for seconds."""
 

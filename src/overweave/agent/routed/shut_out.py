@@ -14,6 +14,7 @@ import threading
 from typing import TYPE_CHECKING
 
 from overweave.agent.linux.commands import run_command
+from overweave.agent.model.docker_insides import ENGINE_PID_FILE
 from overweave.agent.model.placement import STATE_FOLDER, keeps_data
 from overweave.agent.model.routed_config import SHUT_OUT_TABLE, RoutedConfig
 
@@ -29,7 +30,6 @@ ANSWER_SECONDS = 10.0
 """How long the engine of a booting host waits for any other host to say whether this one still belongs."""
 CLOSED_FILE = f"{RUN_FOLDER}/shut-out"
 """Tells the next agent that the tables are there."""
-ENGINE_PID_FILE = "/run/docker.pid"
 HOOKS = {"inet": ("forward", "output"), "bridge": ("forward",)}
 """Where the packets for a container pass, by the family of nftables."""
 MESSAGE = (

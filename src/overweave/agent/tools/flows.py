@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 from overweave.agent.check.survey import DEFAULT_ROUTE_TARGET, SANDBOXED_RUNTIME
 from overweave.agent.linux.namespaces import enter_namespace
 from overweave.agent.linux.routing import find_source_and_mtu
+from overweave.agent.model.docker_insides import BALANCER_PREFIX
 from overweave.agent.model.policy import build_container_terms, make_label_term
 from overweave.agent.runtime.engine import EngineClient, EngineError
 from overweave.agent.runtime.requests import serve_requests
@@ -321,7 +322,7 @@ def _list_swarm_owners(engine: EngineClient, network: str) -> Iterator[AddressOw
     """
     raw = engine.get(f"/networks/{network}?verbose=true") or {}
     for key, endpoint in (raw.get("Containers") or {}).items():
-        if key.startswith("lb-"):
+        if key.startswith(BALANCER_PREFIX):
             yield AddressOwner(key, [endpoint["IPv4Address"].partition("/")[0]], [])
     for name, service in (raw.get("Services") or {}).items():
         if name and service.get("VIP", "")[:1].isdigit():

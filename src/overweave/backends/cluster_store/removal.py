@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from overweave.agent.gossip.memberlist import PORT as GOSSIP_PORT
+from overweave.agent.model.docker_insides import GOSSIP_PORT
 from overweave.checks.doctor.examine import gather_live
 from overweave.core.errors import EngineError, Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from ipaddress import IPv4Network
 
+from overweave.agent.model.docker_insides import DEFAULT_BRIDGE
 from overweave.agent.model.routed_config import FLANNEL, RoutedConfig
 from overweave.core.findings import Finding, error
 from overweave.core.ip import parse_ipv4_subnets
@@ -108,7 +109,7 @@ def _check_flannel_setup(facts: FleetFacts) -> Iterator[Finding]:
                 "flannel.subnet",
                 f"{to_safe_line(user, 80)} uses flannel's subnet {lease.subnet} already",
                 matters="two bridges would hand out the same addresses",
-                fix=CHANGE_BIP_HINT if user == "docker0" else "remove that, or give it another subnet",
+                fix=CHANGE_BIP_HINT if user == DEFAULT_BRIDGE else "remove that, or give it another subnet",
                 host=name,
             )
     yield from _check_peer_routes(facts)
@@ -172,7 +173,7 @@ def _find_subnet_users(host: HostFacts, subnet: IPv4Network, network_name: str) 
         if network.name != network_name and any(
             other_subnet.overlaps(subnet) for other_subnet in parse_ipv4_subnets(network.subnets)
         ):
-            yield "docker0" if network.name == "bridge" else f"the docker network {network.name}"
+            yield DEFAULT_BRIDGE if network.name == "bridge" else f"the docker network {network.name}"
     for route in host.interfaces.routes:
         if route.destination.subnet_of(subnet) and not route.routed:
             yield route.interface

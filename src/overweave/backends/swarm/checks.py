@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from overweave.agent.model.docker_insides import FIRST_VNI
 from overweave.core.model import ENCRYPTED
 from overweave.fleet.interface.checks import FIRST, Added, Checks, Needs, Vnis
 from overweave.remote.facts.between.report import Port
@@ -20,8 +21,6 @@ if TYPE_CHECKING:
     from overweave.remote.steps import Plan, Step
 
 from .endpoints import find_manager_ports
-
-FIRST_VNI = 4096
 
 
 class SwarmChecks(Checks):

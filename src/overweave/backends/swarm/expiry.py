@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from shlex import quote
 
+from overweave.agent.model.docker_insides import SWARM_STATE_FILE
 from overweave.core.findings import Finding, Outage, error
 from overweave.core.ip import join_address_port
 from overweave.core.model import MANAGER_PORT
@@ -111,7 +112,7 @@ def _advise_on_takeover(facts: FleetFacts, name: str, lost: list[str]) -> str:
     `--force-new-cluster` accepts an expired certificate, and renews it. But an engine that has failed to
     start its node refuses that option, so it must first start without knowing of its swarm.
     """
-    host, state = facts.hosts[name], quote(f"{facts.engines[name].root}/swarm/docker-state.json")
+    host, state = facts.hosts[name], quote(f"{facts.engines[name].root}/{SWARM_STATE_FILE}")
     port = find_manager_ports(facts)[name]
     options = f"--advertise-addr {quote(join_address_port(host.member.address, port))}"
     options += f" --listen-addr 0.0.0.0:{port}" if port != MANAGER_PORT else ""

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import field
 from ipaddress import ip_address, ip_network
 
+from overweave.agent.model.docker_insides import BALANCER_PREFIX
 from overweave.core.frozen import frozen
 from overweave.core.protocols import EngineReader, Json, call_ignoring_404
 from overweave.remote.facts.base.absent import Absent
@@ -96,5 +97,5 @@ def _parse_balancer_endpoints(answer: Json, network_id: str, locator: str) -> li
             endpoint.id, endpoint.name, network_id, endpoint.address.partition("/")[0], endpoint.mac, locator
         )
         for endpoint in parse_network_endpoints(answer)
-        if endpoint.holder.startswith("lb-")
+        if endpoint.holder.startswith(BALANCER_PREFIX)
     ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from dataclasses import replace
 
-from overweave.agent.gossip.memberlist import PORT as GOSSIP_PORT
+from overweave.agent.model.docker_insides import GOSSIP_PORT
 from overweave.core.errors import EngineError, Refused, raise_refusals
 from overweave.core.model import Host
 from overweave.core.protocols import Wait

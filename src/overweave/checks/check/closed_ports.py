@@ -5,6 +5,7 @@ from __future__ import annotations
 from ipaddress import IPv4Address
 from typing import NamedTuple
 
+from overweave.agent.model.docker_insides import CHAIN_PREFIX, USER_CHAIN
 from overweave.agent.model.records import LISTED_PORT, REMOTE_PORT, Published, Result
 from overweave.checks.preflight.forwarding import find_forwarding_stops
 from overweave.core.findings import Outage
@@ -16,7 +17,7 @@ from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.net import firewall, forwarding
 from overweave.remote.firewall.evaluate import PacketDrop, find_packet_drops
-from overweave.remote.firewall.remedy import DOCKER_USER, describe_rule, find_dropping_chain
+from overweave.remote.firewall.remedy import describe_rule, find_dropping_chain
 from overweave.remote.firewall.rules import Packet, Table
 
 
@@ -82,4 +83,4 @@ def is_docker_rule_missing(drop: PacketDrop) -> bool:
     """Whether a packet is dropped because Docker's rule that accepts it is missing."""
     chain = find_dropping_chain(drop)
     in_filter = (drop.table.family, drop.table.name) == ("ip", "filter")
-    return in_filter and (not chain or (chain.startswith("DOCKER") and chain != DOCKER_USER))
+    return in_filter and (not chain or (chain.startswith(CHAIN_PREFIX) and chain != USER_CHAIN))

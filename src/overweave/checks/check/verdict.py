@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from functools import cached_property
 
+from overweave.agent.model.docker_insides import USER_CHAIN
 from overweave.agent.model.labels import ANCHOR_PREFIX
 from overweave.agent.model.records import (
     ACCEPTED,
@@ -48,7 +49,7 @@ FIXES = {
     NO_TARGET: "list an address that containers must reach: `check: {egress: HOST:PORT}` in the inventory",
     FORBIDDEN: f"`systemctl restart {ROUTED_SERVICE}` there writes the policy's tables again",
     ISOLATED: "`overweave repair` restores Overweave's packet filters; "
-    "look for ACCEPT rules in DOCKER-USER, too",
+    f"look for ACCEPT rules in {USER_CHAIN}, too",
 }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address
 
+from overweave.agent.model.docker_insides import DATA_ROOT, NETWORK_DATABASE
 from overweave.checks.probing.syn_verdicts import format_sorted_names
 from overweave.core.findings import error, warning
 from overweave.core.grouping import group_by_key
@@ -22,7 +23,7 @@ from overweave.remote.steps import HoldAddresses, RejoinNetwork
 NEARLY_FULL_SHARE = 0.8
 """From this share of a subnet's addresses on, doctor warns."""
 RETURNING_HOST_HINT = (
-    "; if that host does come back, stop its engine, remove /var/lib/docker/network/files/local-kv.db, and "
+    f"; if that host does come back, stop its engine, remove {DATA_ROOT}/{NETWORK_DATABASE}, and "
     "start it: otherwise no container can join there"
 )
 """Measured on 20.10.5: the engine remembers the endpoint, fails to restore it, and then every join fails."""

@@ -8,6 +8,7 @@ from functools import reduce
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from operator import or_
 
+from overweave.agent.model.docker_insides import CHAIN_PREFIX, DEFAULT_BRIDGE
 from overweave.core.findings import Finding, Outage, Severity, error, note, warning
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -305,7 +306,7 @@ def check_mixed_iptables(facts: FleetFacts) -> Iterator[Finding]:
 def _is_unknown_to_firewalld(host: HostFacts, tables: Iterable[Table]) -> bool:
     """Return whether firewalld has no rule for the engine's default bridge, and so rejects its packets. An
     engine registers its bridges only if firewalld runs when the engine starts."""
-    bridge = host.interfaces.named("docker0")
+    bridge = host.interfaces.named(DEFAULT_BRIDGE)
     if not (host.running and bridge and bridge.addresses) or is_iptables_disabled(host):
         return False
     own = [table for table in tables if table.name == "firewalld"]
@@ -333,7 +334,7 @@ def find_missing_engine_rules(host: HostFacts, firewall: Firewall) -> Finding | 
         )
     filters = (t for t in tables if (t.family, t.name) == ("ip", "filter") and t.tool is not Tool.NFT)
     forward = [table.chains["FORWARD"] for table in filters if "FORWARD" in table.chains]
-    has_filter = any(rule.target.startswith("DOCKER") for chain in forward for rule in chain.rules)
+    has_filter = any(rule.target.startswith(CHAIN_PREFIX) for chain in forward for rule in chain.rules)
     if firewall.problem or firewall.tool is None or any("docker" in table.name for table in tables):
         return None
     if is_iptables_disabled(host):

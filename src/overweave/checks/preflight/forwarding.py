@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from ipaddress import IPv4Address
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE
 from overweave.agent.model.records import CONNTRACK_FULL, FULL_CONNTRACK_SHARE, TO_FLEET
 from overweave.agent.model.routed_config import BRIDGE
 from overweave.agent.model.segments import BRIDGE_PREFIX
@@ -15,7 +16,6 @@ from overweave.core.findings import Finding, Outage, Severity, error, warning
 from overweave.core.printable import to_safe_line
 from overweave.fleet.interface.lookup import load_data_paths
 from overweave.network.engines.restarts import RESTART_BY_HAND, RESTART_BY_REPAIR
-from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.net.firewall import Firewall

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Iterator, Mapping
 
+from overweave.agent.model.docker_insides import DATA_ROOT, ENGINE_ID_FILE, KEY_FILE
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.engine_versions import FIRST_WITH_ENGINE_ID_FILE, parse_docker_version
 from overweave.core.findings import Finding, warning
@@ -56,9 +57,9 @@ def check_unique_engine_ids(facts: FleetFacts) -> Iterator[Finding]:
 def _format_engine_id_fix(engine: Engine) -> str:
     """Return the remedy that makes an engine generate a new ID."""
     # New engines must lose the key too: Docker 23 restores a missing engine-id from it (moby/moby#43555).
-    files = ["/etc/docker/key.json"]
+    files = [KEY_FILE]
     if parse_docker_version(engine.version) >= FIRST_WITH_ENGINE_ID_FILE:
-        files.insert(0, f"{to_safe_line(engine.root, 300) or '/var/lib/docker'}/engine-id")
+        files.insert(0, f"{to_safe_line(engine.root, 300) or DATA_ROOT}/{ENGINE_ID_FILE}")
     return f"`rm -f {shlex.join(files)} && {RESTART_COMMAND}` on it"
 
 

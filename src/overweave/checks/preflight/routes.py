@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE
 from overweave.core.findings import Finding, error, warning
 from overweave.fleet.interface.lookup import backend_of
 from overweave.network.underlay.expected_routes import map_address_owners
-from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.tunnel import INTERFACE
 from overweave.remote.facts.net.routing import MAIN_TABLE, NO_ROUTE, Routing, Traffic, UnexpectedRoute

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE, GATEWAY_ENDPOINT_PREFIX, INGRESS_SANDBOX
 from overweave.core.engine_restart import RESTART_COMMAND
 from overweave.core.findings import Finding, error, warning
 from overweave.core.ip import parse_ipv4_subnets
@@ -16,7 +17,6 @@ from overweave.network.underlay.free_subnets import (
     list_common_subnets,
     list_needed_subnets,
 )
-from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.needed_subnets import NeededSubnet
 
@@ -81,7 +81,7 @@ def _format_gateway_bridge_fix(facts: FleetFacts) -> str:
     """Return instructions for recreating docker_gwbridge with a free subnet."""
     return (
         "stop the containers there that are on overlays, then `docker network disconnect -f "
-        f"{GATEWAY_BRIDGE} gateway_ingress-sbox; docker network rm {GATEWAY_BRIDGE} && "
+        f"{GATEWAY_BRIDGE} {GATEWAY_ENDPOINT_PREFIX}{INGRESS_SANDBOX}; docker network rm {GATEWAY_BRIDGE} && "
         f"{format_create_command(find_free_bridge_subnet(facts) or EXAMPLE_BRIDGE_SUBNET)} && "
         f"{RESTART_COMMAND}`, and start them again"
     )

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from overweave.agent.model.docker_insides import GOSSIP_PORT
 from overweave.checks.probing.verdict import Verdict
 from overweave.core.model import VXLAN_PORT
 from overweave.remote.facts.between.paths import MeasuredPath, PairFacts, Pings
 from overweave.remote.facts.between.report import Port
 
-PORT_BY_CHECK = {"tcp-7946": Port("tcp", 7946), "udp-7946": Port("udp", 7946)}
+PORT_BY_CHECK = {"tcp-7946": Port("tcp", GOSSIP_PORT), "udp-7946": Port("udp", GOSSIP_PORT)}
 RESULT_TEXTS = {"ok": "answered", "silent": "no answer", "mute": "connected, and nothing came back"}
 
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE, NETWORK_BRIDGE, USER_CHAIN
 from overweave.agent.model.segments import BRIDGE_PREFIX, SEGMENT_INTERFACE
 from overweave.checks.preflight.addresses import check_subnet_size
 from overweave.checks.preflight.ipv6 import IPV6_SETTINGS, check_ipv6_settings
@@ -24,14 +25,12 @@ from overweave.fleet.networks import FleetNetwork, focus_on_network
 from overweave.fleet.session import Session
 from overweave.remote.facts.base.question import ask_all, define_question
 from overweave.remote.facts.docker.engine import NetworkFact
-from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.net import firewall
 from overweave.remote.facts.system import kernel
 from overweave.remote.firewall.evaluate import PacketDrop, find_packet_drops
 from overweave.remote.firewall.remedy import (
-    DOCKER_USER,
     OUTSIDE_ADDRESSES,
     describe_rule,
     find_dropping_chain,
@@ -48,7 +47,7 @@ RESERVED_RANGES = {
 ADDRESS_OPTIONS = ("host_binding_ipv4", "host_ipv4", "host_ipv6")
 SELF_OPENING_TABLES = ("firewalld", "docker", "overweave")
 """How the names of the nftables tables begin that get rules for each new bridge."""
-SAMPLE_BRIDGE, SAMPLE_SUBNET = "br-0123456789ab", IPv4Network("172.18.0.0/16")
+SAMPLE_BRIDGE, SAMPLE_SUBNET = NETWORK_BRIDGE.format("0123456789ab"), IPv4Network("172.18.0.0/16")
 SAMPLE_PORT = 47111
 """No usual port: the fix opens all ports, so the other bridges must have all of them open."""
 
@@ -253,7 +252,9 @@ def _find_bridge(network: NetworkFact | None) -> Bridge | None:
     """Return the bridge of an existing Docker network, if it has one."""
     if network is None or network.driver != BRIDGE:
         return None
-    return Bridge(network.options.get(BRIDGE_NAME_OPTION) or f"br-{network.id[:12]}", network.subnets)
+    return Bridge(
+        network.options.get(BRIDGE_NAME_OPTION) or NETWORK_BRIDGE.format(network.id), network.subnets
+    )
 
 
 def _find_drops(
@@ -273,4 +274,4 @@ def _find_drops(
         packet = Packet("tcp", container, outsider, SAMPLE_PORT, bridge.name, forwarded_to=uplink)
     tables = (table for table in rules.tables if not table.name.startswith(SELF_OPENING_TABLES))
     drops = find_packet_drops(tables, packet)
-    return [drop for drop in drops if drop.table.tool is Tool.NFT or find_dropping_chain(drop) == DOCKER_USER]
+    return [drop for drop in drops if drop.table.tool is Tool.NFT or find_dropping_chain(drop) == USER_CHAIN]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 
+from overweave.agent.model.docker_insides import DATA_ROOT, SWARM_FOLDER
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, parse_docker_version
 from overweave.core.findings import Finding, error, warning
 from overweave.fleet.interface.lookup import backend_of
@@ -83,7 +84,7 @@ def _suggest_raft_log_remedy(facts: FleetFacts, host: HostFacts, next_step: str)
             "start the other managers, and run this again; if most of them are lost for good, "
             "`overweave runbook.recover-lost-swarm --from HOST` goes on with one whose engine runs"
         )
-    folder = shlex.quote(f"{_find_data_root(host)}/swarm")
+    folder = shlex.quote(f"{_find_data_root(host)}/{SWARM_FOLDER}")
     return (
         "the other managers have a leader, so it can get their raft log. On the host: `systemctl stop "
         f"docker.socket docker; mv {folder} {folder}.broken-$(date +%s); {START_ENGINE_COMMAND}`; "
@@ -97,7 +98,7 @@ def _find_data_root(host: HostFacts) -> str:
         if isinstance(host.unit, DockerUnit)
         else None
     )
-    return flag[1] if flag else str(host.daemon_json.settings.get("data-root") or "/var/lib/docker")
+    return flag[1] if flag else str(host.daemon_json.settings.get("data-root") or DATA_ROOT)
 
 
 def check_dead_engines(facts: FleetFacts) -> list[Finding]:

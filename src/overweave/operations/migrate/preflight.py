@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from ipaddress import IPv4Network
 from itertools import islice
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE
 from overweave.backends.choice import find_swarm_obstacle
 from overweave.backends.cluster_store import placement
 from overweave.backends.cluster_store.preflight import store
@@ -21,7 +22,6 @@ from overweave.network.planning.anchor import SLEEP_FOREVER_SECONDS
 from overweave.network.underlay.free_subnets import choose_free_swarm_pool
 from overweave.remote.facts.docker.docker_unit import STORE_FLAG, DockerUnit
 from overweave.remote.facts.docker.engine import Engine
-from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.migration import ConnectedContainer, StoreOverlay
 from overweave.remote.facts.swarm.records import INGRESS

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Mapping
 from functools import partial
 
-from overweave.agent.gossip.memberlist import PORT
+from overweave.agent.model.docker_insides import GOSSIP_PORT
 from overweave.core.errors import DeadlineExceeded
 from overweave.core.parallel import run_parallel
 from overweave.remote.gossip.exchange import exchange_members, fetch_gossip_view
@@ -51,7 +51,7 @@ def join_gossip(addresses: Mapping[str, str], context: StepContext) -> list[tupl
 
         def push_missing_members(name: str) -> None:
             """Send one host's engine the gossip members that it does not know."""
-            exchange_members(context.writers[name].stream(addresses[name], PORT), to_push[name])
+            exchange_members(context.writers[name].stream(addresses[name], GOSSIP_PORT), to_push[name])
 
         run_parallel(to_push, push_missing_members, cancel=context.cancel)
         return f"{timeout_text}: " + "; ".join(

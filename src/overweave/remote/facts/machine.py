@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import field
 
+from overweave.agent.model.docker_insides import DATA_ROOT
 from overweave.core.command import query
 from overweave.core.frozen import frozen
 from overweave.core.model import ANCHOR_LABEL
@@ -90,7 +91,7 @@ class Machine:
 
 def get_docker_data_root(host: HostFacts) -> str:
     """Return the data directory of a host's engine, or Docker's default if it is unknown."""
-    return (host.engine.root if isinstance(host.engine, Engine) else "") or "/var/lib/docker"
+    return (host.engine.root if isinstance(host.engine, Engine) else "") or DATA_ROOT
 
 
 def gather_machine(

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network, collapse_addresses, ip_address
 
+from overweave.agent.model.docker_insides import USER_CHAIN
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
@@ -28,7 +29,6 @@ ZONE_OR_POLICY_CHAIN = re.compile(r"(?:filter_)?(?:IN|FWDI?)_(.+?)(?:_to_HOST|_p
 """A chain with incoming or forwarded packets of a zone or a policy."""
 DENY_CHAIN_SUFFIXES = ("_pre", "_deny", "_post")
 """The suffixes of the firewalld chains that hold a user's own rules for dropping packets."""
-DOCKER_USER = "DOCKER-USER"
 OUTSIDE_ADDRESSES = {"ip": ip_address("198.51.100.1"), "ip6": ip_address("2001:db8:ffff::1")}
 """Addresses on the Internet that no host has."""
 NOT_PERSISTENT_COMMENT = "  # a reboot undoes this: no enabled service restores that chain from a file"
@@ -125,7 +125,7 @@ def format_allow_command(
             return _format_firewalld_remedy(dropped, first_packet, by_port)
     table = dropped.table
     # The engine moves its jump to the users' chain back to the top, above any rule in FORWARD.
-    chain = DOCKER_USER if find_dropping_chain(dropped) == DOCKER_USER else dropped.chain.name
+    chain = USER_CHAIN if find_dropping_chain(dropped) == USER_CHAIN else dropped.chain.name
     return _format_insert_command(
         firewall, (table.tool, table.family, table.name, chain), matches, first_packet.family
     )
@@ -139,7 +139,7 @@ def format_bridge_allow_command(
     table = dropped.table
     if table.tool is not Tool.NFT:
         # Here, an accepting rule would bypass Docker's.
-        return f"see `iptables -S {DOCKER_USER}`: let {bridge.replace('*', '+')} pass like Docker's bridges"
+        return f"see `iptables -S {USER_CHAIN}`: let {bridge.replace('*', '+')} pass like Docker's bridges"
     matches = [_RuleSpec(bridge=bridge, outgoing=to_bridge)]
     chain_key = (table.tool, table.family, table.name, dropped.chain.name)
     return _format_insert_command(firewall, chain_key, matches, "ip")

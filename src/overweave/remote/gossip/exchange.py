@@ -7,8 +7,9 @@ from contextlib import closing, contextmanager
 from dataclasses import replace
 from ipaddress import IPv4Address
 
-from overweave.agent.gossip.memberlist import PORT, PUSH_PULL_SECONDS, GossipMember, push_pull
+from overweave.agent.gossip.memberlist import PUSH_PULL_SECONDS, GossipMember, push_pull
 from overweave.agent.gossip.serf import SerfEndpoint, encode_serf_event, parse_event_clock
+from overweave.agent.model.docker_insides import GOSSIP_PORT
 from overweave.core.errors import ConnectionProblem, GossipError, NoWayToPorts
 from overweave.core.protocols import Reader, Stream
 
@@ -43,7 +44,7 @@ def fetch_gossip_view(reader: Reader, address: str) -> GossipView | None:
     """Return the members that a host's engine sees, or None if its gossip does not answer (yet). Raises
     `NoWayToPorts` if ssh can't reach any port on the host."""
     try:
-        members = exchange_members(reader.stream(address, PORT))
+        members = exchange_members(reader.stream(address, GOSSIP_PORT))
     except NoWayToPorts:
         raise
     except (ConnectionProblem, GossipError):

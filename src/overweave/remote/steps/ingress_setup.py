@@ -7,10 +7,10 @@ keep the ingress network until it restarts (moby, daemon/network.go: the ingress
 
 from __future__ import annotations
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE, SANDBOX_SUFFIX
 from overweave.core.errors import EngineError
 from overweave.core.protocols import Activity, EngineReader, call_ignoring_404
 from overweave.core.waiting import holds_within
-from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 
 from .context import StepContext
 
@@ -34,7 +34,7 @@ def _is_setting_up_ingress(engine: EngineReader) -> bool:
     """Return whether the engine has an ingress network whose sandbox is not on docker_gwbridge yet."""
     try:
         bridge = call_ignoring_404(engine.network, GATEWAY_BRIDGE) or {}
-        if any(sandbox.endswith("-sbox") for sandbox in bridge.get("Containers") or ()):
+        if any(sandbox.endswith(SANDBOX_SUFFIX) for sandbox in bridge.get("Containers") or ()):
             return False
         # A manager also lists the swarm's record of the network, in which "Containers" is null.
         ids = [network["Id"] for network in engine.networks() if network.get("Ingress")]

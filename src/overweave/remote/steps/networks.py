@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from typing import Any
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE, GATEWAY_ENDPOINT_PREFIX
 from overweave.agent.model.former_subnets import FORMER_SUBNETS_FILE, format_former_subnets
 from overweave.agent.model.labels import ROUTED_LABEL
 from overweave.core.command import change_script
@@ -20,7 +21,7 @@ from overweave.core.model import MTU_OPTION, OWN_PREFIXES, VNIS_OPTION
 from overweave.core.printable import quote_if_invisible
 from overweave.core.protocols import Engine, Json, call_ignoring_404
 from overweave.core.store_protocols import KeyValue
-from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE, NO_SANDBOX_PREFIX
+from overweave.remote.facts.docker.networks import NO_SANDBOX_PREFIX
 from overweave.remote.facts.store.records import (
     ENDPOINTS_PREFIX,
     encode_endpoint_count,
@@ -257,7 +258,7 @@ def _find_leftover_endpoints(engine: Engine, network: Json) -> list[str]:
     if network["Name"] == GATEWAY_BRIDGE:
         alive = {c["Id"] for c in engine.containers() if c["State"] in ("running", "paused")}
         names = [str(endpoint.get("Name")) for key, endpoint in containers.items() if key not in alive]
-        return [name for name in names if name.startswith("gateway_")]
+        return [name for name in names if name.startswith(GATEWAY_ENDPOINT_PREFIX)]
     names = [
         str(endpoint.get("Name"))
         for key, endpoint in containers.items()

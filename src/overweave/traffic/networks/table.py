@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE
 from overweave.core.model import IDLE_PREFIXES
 from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.steps import abbreviate_names
@@ -11,7 +12,7 @@ from overweave.remote.steps import abbreviate_names
 from .model import NetworkPresence, NetworkRow
 from .records import UNKNOWN, NetworkRecord
 
-PREDEFINED = ("bridge", "docker_gwbridge", "host", "none")
+PREDEFINED = ("bridge", GATEWAY_BRIDGE, "host", "none")
 """Networks that engines create themselves; they come last."""
 
 

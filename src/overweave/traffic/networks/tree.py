@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from overweave.agent.model.docker_insides import NETWORK_BRIDGE
 from overweave.core.declared_networks import BRIDGE_NAME_OPTION, PARENT_INTERFACE_DRIVERS
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
@@ -120,7 +121,7 @@ def _find_bridges(record: NetworkRecord, namespace: Namespace | None) -> tuple[L
 
 def get_bridge_name(record: NetworkRecord) -> str:
     """Return the name of the host's device for a network with the driver ``bridge``."""
-    return record.fact.options.get(BRIDGE_NAME_OPTION) or f"br-{record.fact.id[:12]}"
+    return record.fact.options.get(BRIDGE_NAME_OPTION) or NETWORK_BRIDGE.format(record.fact.id)
 
 
 def _find_device_faults(record: NetworkRecord, bridges: Sequence[Link]) -> Iterator[str]:

@@ -6,6 +6,7 @@ import re
 from contextlib import closing
 from dataclasses import replace
 
+from overweave.agent.model.docker_insides import RESOLVER_ADDRESS
 from overweave.agent.probe.syn import CLOSED, OPEN
 from overweave.checks.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
 from overweave.checks.probing.syn_probes import Netns, SynRequest, send_probes
@@ -19,8 +20,6 @@ from overweave.remote.facts.base.parsing import parse_uint
 from overweave.remote.facts.docker.containers import ContainerFact
 
 TCP, UDP = "tcp", "udp"
-DOCKER_DNS = "127.0.0.11"
-"""The address at which the engine's DNS listens in each container, on ports of its choice."""
 WILDCARD_ADDRESSES = ("0.0.0.0", "*", "::")  # noqa: S104
 PROBE_TIMEOUT_SECONDS = 10
 _LIST_SOCKETS_SCRIPT = 'nsenter --net="$1" ss -ln "--$2" | head -n 1000'
@@ -128,7 +127,8 @@ def parse_listening_sockets(check: PortCheck, table: str) -> PortCheck:
     for columns in map(str.split, table.splitlines()):
         address, _, port = "".join(columns[3:4]).rpartition(":")
         address = re.sub(r"^\[?::ffff:([0-9.]+)\]?$", r"\1", address.partition("%")[0])
-        if (port_number := parse_uint(port)) and address != DOCKER_DNS:
+        # The engine's DNS listens in each container, on ports of its choice.
+        if (port_number := parse_uint(port)) and address != RESOLVER_ADDRESS:
             ports.setdefault(port_number, []).append(to_safe_line(address, 50))
     bound = tuple(dict.fromkeys(ports.pop(check.port.number, ())))
     return replace(check, bound=bound, other_ports=tuple(sorted(ports)))

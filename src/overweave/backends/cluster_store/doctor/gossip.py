@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from ipaddress import IPv4Address
 
-from overweave.agent.gossip.memberlist import PORT
 from overweave.agent.gossip.serf import SerfEndpoint
+from overweave.agent.model.docker_insides import GOSSIP_PORT
 from overweave.backends.cluster_store.facts.peer_table import parse_peer_table
 from overweave.backends.cluster_store.steps.endpoints import AnnounceLeft
 from overweave.checks.doctor import forwarding
@@ -66,7 +66,7 @@ def check_gossip_answers(live: Live, places: Places) -> Iterator[Fault]:
             steps: tuple[Step, ...] = ()
         else:
             seen = (
-                f"its engine takes no part in the gossip: nothing answers at {address}:{PORT}, "
+                f"its engine takes no part in the gossip: nothing answers at {address}:{GOSSIP_PORT}, "
                 "seen from the host"
             )
             fix, steps = plan_engine_restart(live, host, seen, engine)

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import field
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
+from overweave.agent.model.docker_insides import CONTAINER_FILE, GATEWAY_ENDPOINT_PREFIX, NETWORK_DATABASE
 from overweave.core.command import query_script
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
@@ -36,11 +37,13 @@ from overweave.remote.facts.net.namespaces import Namespace
 DOCKER_ID_PATTERN = re.compile(r"[0-9a-f]{64}")
 TIMESTAMP_PATTERN = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?Z")
 LIST_ANONYMOUS_SCRIPT = (
-    'cd "$1/containers" && grep -l \'"IsAnonymousEndpoint":true\' -- */config.v2.json | cut -d/ -f1; true'
+    f"""cd "$1" && grep -l '"IsAnonymousEndpoint":true' -- {CONTAINER_FILE.format("*")} | cut -d/ -f2; true"""
 )
 """Lists the ids of containers that were created without a name. The engine's API does not say this, and their
 peers can't resolve the name that they got."""
-LIST_EGRESS_SCRIPT = "grep -ao 'gateway_[0-9a-f]\\{12\\}' \"$1/network/files/local-kv.db\" | sort -u; true"
+LIST_EGRESS_SCRIPT = (
+    f"grep -ao '{GATEWAY_ENDPOINT_PREFIX}[0-9a-f]\\{{12\\}}' \"$1/{NETWORK_DATABASE}\" | sort -u; true"
+)
 """Lists the sandboxes that have egress from their overlays, by the beginning of their ids. It reads the
 engine's own file, because the engine may not answer about networks while its store is down."""
 
@@ -177,7 +180,7 @@ def parse_overlay_connections(
             anonymous=id_ in anonymous_ids,
             created=created if TIMESTAMP_PATTERN.fullmatch(created := get_text_at(raw, "Created")) else "",
             ours=bool(OWN_LABELS & labels.keys()),
-            outside=f"gateway_{sandbox[:12]}" in egress_gateways,
+            outside=GATEWAY_ENDPOINT_PREFIX + sandbox[:12] in egress_gateways,
             networks=len(networks),
         )
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import field
 
-from overweave.agent.gossip.memberlist import PORT
 from overweave.agent.gossip.serf import SerfEndpoint
+from overweave.agent.model.docker_insides import GOSSIP_PORT
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.protocols import call_ignoring_404
@@ -92,4 +92,6 @@ class AnnounceLeft(Removal):
 
     def run(self, context: StepContext) -> None:
         """Send the host's engine gossip "leave" events for the containers of an engine that is gone."""
-        announce_departed_endpoints(lambda: context.writers[self.host].stream(self.address, PORT), self.gone)
+        announce_departed_endpoints(
+            lambda: context.writers[self.host].stream(self.address, GOSSIP_PORT), self.gone
+        )

@@ -6,13 +6,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from ipaddress import ip_address
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE
 from overweave.checks.preflight import firewall, firewall_tunnel
 from overweave.core.findings import Severity
 from overweave.core.frozen import frozen
 from overweave.fleet.session import Session
 from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.base.question import ask_all
-from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.machine import gather_machine
 from overweave.remote.facts.net.firewall import Firewall
 from overweave.remote.facts.swarm.balancer import HAS_IPVS, MISSING_IPVS_HINT, select_hosts_needing_ipvs

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from overweave.agent.model.docker_insides import DEFAULT_BRIDGE, GATEWAY_BRIDGE
 from overweave.checks.gather import gather_facts
 from overweave.checks.probing.service_tasks import PlacedService, find_tasks
 from overweave.checks.probing.syn_probes import send_probes
@@ -23,7 +24,6 @@ from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import call_ignoring_404
 from overweave.fleet.session import Session
-from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.swarm import services
 from overweave.remote.facts.swarm.services import ServicePort, SwarmService
 
@@ -234,7 +234,7 @@ def _list_published_ports(service: SwarmService, path: PathResult, node: str) ->
         for task in service.running:
             if task.node == node and (bound := paths.find_task_port(task, port)):
                 yield PublishedHostPort(
-                    bound.published, bound.target, GATEWAY_BRIDGE if on_overlay else "docker0"
+                    bound.published, bound.target, GATEWAY_BRIDGE if on_overlay else DEFAULT_BRIDGE
                 )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
+from overweave.agent.model.docker_insides import INGRESS_SANDBOX
 from overweave.agent.model.labels import PROBE_LABEL
 from overweave.backends.swarm.overlay_state import fetch_gossiped_names, is_address_free
 from overweave.core.frozen import frozen
@@ -30,7 +31,6 @@ FULL_SYNC_SECONDS = 65.0
 JOIN_SECONDS = 15.0
 """A join that ends later than this has given up on an engine."""
 MAX_REJOIN_ROUNDS = 3
-INGRESS_SANDBOX = "ingress-sbox"
 
 
 @frozen

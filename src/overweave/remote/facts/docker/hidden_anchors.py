@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 
+from overweave.agent.model.docker_insides import CONTAINER_FILE
 from overweave.agent.model.labels import ANCHOR_PREFIX
 from overweave.core.command import query_script
 from overweave.remote.facts.base.question import Question
 
-_SCRIPT = """\
-grep -lsF -e "$2" "$1"/containers/*/config.v2.json | while read -r file; do
+_SCRIPT = f"""\
+grep -lsF -e "$2" "$1"/{CONTAINER_FILE.format("*")} | while read -r file; do
   grep -o '"Driver":"[^"]*"' "$file" | head -n 1
 done
 """

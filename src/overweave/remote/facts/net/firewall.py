@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import field, replace
 
+from overweave.agent.model.docker_insides import NAT_CHAIN
 from overweave.agent.model.labels import HOLD_TABLES
 from overweave.agent.model.routed_config import GUARD_TABLE, NAMES_TABLE
 from overweave.core.command import CommandResult, Query, query_script
@@ -33,7 +34,7 @@ save() { # iptables or ip6tables, and the variant
 [ "$2" = legacy ] || test -e /sys/module/nf_tables || iptables -V | grep -q nf_tables || exit 0
 { save iptables "$2"; echo "$3"; save ip6tables "$2"; } | head -c "$1"
 """
-_ENGINE_NAT_JUMP = re.compile(r"^-A PREROUTING .*-j DOCKER$", re.MULTILINE)
+_ENGINE_NAT_JUMP = re.compile(rf"^-A PREROUTING .*-j {NAT_CHAIN}$", re.MULTILINE)
 _IPV6_SEPARATOR = "# The rules of ip6tables"
 _SAVE_ONCE = f"""\
 [ "${{overweave_saved+set}}" ] || overweave_saved=$(set -- {MAX_RULESET_BYTES} nft '{_IPV6_SEPARATOR}'

@@ -9,6 +9,7 @@ from dataclasses import field, replace
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any
 
+from overweave.agent.model.docker_insides import HOST_DEVICE_PATTERN
 from overweave.agent.model.routed_config import BRIDGE, ROUTE_PROTOCOL
 from overweave.agent.model.segments import SEGMENT_INTERFACE
 from overweave.core.command import CommandResult, query
@@ -51,7 +52,7 @@ class Interface:
     def is_dockers(self) -> bool:
         """Whether the interface has a name that Docker gives to its bridges and veth devices, or belongs
         to a bridge of a routed fleet."""
-        names = rf"docker\d+|docker_gwbridge|br-[0-9a-f]{{12}}|veth.*|{SEGMENT_INTERFACE.pattern}"
+        names = f"{HOST_DEVICE_PATTERN}|{SEGMENT_INTERFACE.pattern}"
         return self.name == BRIDGE or re.fullmatch(names, self.name) is not None
 
 

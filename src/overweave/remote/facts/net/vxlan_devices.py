@@ -7,12 +7,13 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from overweave.agent.model.docker_insides import VXLAN_DEVICE_PATTERN
 from overweave.core.command import CommandResult, query
 from overweave.core.frozen import frozen
 from overweave.remote.facts.base.parsing import PARSE_ERRORS, require_list, require_text, require_uint
 from overweave.remote.facts.base.question import define_question
 
-LIBNETWORK_DEVICE_NAME = re.compile(r"vx-[0-9a-f]{6}-.+")
+LIBNETWORK_DEVICE_NAME = re.compile(VXLAN_DEVICE_PATTERN)
 """libnetwork first creates a device in the host's own namespace, with a name made of VNI and network."""
 MODES = {"external": "flow-based", "collect_metadata": "flow-based", "gbp": "group policy (GBP)"}
 """The special modes of VXLAN devices, by the key that iproute2 prints. The kernel shares a port only among

@@ -7,28 +7,35 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
+from overweave.agent.model.docker_insides import (
+    DATA_ROOT,
+    NODE_CERTIFICATE,
+    NODE_KEY,
+    SWARM_STATE_FILE,
+    VOLUME_DATABASE,
+)
 from overweave.core.command import CommandResult
 from overweave.core.frozen import frozen
 from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.base.question import define_question
 from overweave.remote.facts.docker.docker_unit import query_engine_process
 
-_SCRIPT = """\
+_SCRIPT = f"""\
 # A running engine has this file open. With userns-remap, its folder is inside the data-root.
-root=$(readlink "/proc/$pid/fd/"* 2> /dev/null | sed -n '\\|/volumes/metadata.db$| { s|||p; q; }')
+root=$(readlink "/proc/$pid/fd/"* 2> /dev/null | sed -n '\\|/{VOLUME_DATABASE}$| {{ s|||p; q; }}')
 if [ ! "$root" ]; then
   data=$(sed -n 's/.*"data-root"[^"]*"\\([^"]*\\)".*/\\1/p' /etc/docker/daemon.json 2> /dev/null)
-  data=${data:-/var/lib/docker}
-  newest=$(ls -t "$data"/swarm/docker-state.json "$data"/*.*/swarm/docker-state.json 2> /dev/null | head -n 1)
-  root=${newest%/swarm/docker-state.json}
+  data=${{data:-{DATA_ROOT}}}
+  newest=$(ls -t "$data"/{SWARM_STATE_FILE} "$data"/*.*/{SWARM_STATE_FILE} 2> /dev/null | head -n 1)
+  root=${{newest%/{SWARM_STATE_FILE}}}
 fi
-file=$root/swarm/certificates/swarm-node.crt
-test ! -e "$file" || {
+file=$root/{NODE_CERTIFICATE}
+test ! -e "$file" || {{
   date +%s
-  echo "$(sed -n 's/.*"DataPathAddr":"\\([^"]*\\)".*/\\1/p' "$root/swarm/docker-state.json" 2> /dev/null)"
+  echo "$(sed -n 's/.*"DataPathAddr":"\\([^"]*\\)".*/\\1/p' "$root/{SWARM_STATE_FILE}" 2> /dev/null)"
   head -c 65536 "$file"
-  ! grep -qs ENCRYPTED "${file%.crt}.key" || echo locked
-}
+  ! grep -qs ENCRYPTED "$root/{NODE_KEY}" || echo locked
+}}
 """
 RENEWAL_DEADLINE_FRACTION = 0.8
 """A running engine renews its certificate before this part of its life has passed: at a random moment between

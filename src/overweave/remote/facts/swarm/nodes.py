@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from dataclasses import field
 from ipaddress import ip_network
 
-from overweave.core.command import query_script
+from overweave.agent.model.docker_insides import NODE_KEY
+from overweave.core.command import query
 from overweave.core.frozen import frozen
 from overweave.core.ip import strip_port
 from overweave.core.printable import to_safe_line
@@ -180,7 +181,7 @@ def fetch_membership(engine: EngineReader) -> SwarmMembership:
 def is_autolock_enabled(reader: Reader, data_root: str) -> bool:
     """Return whether the swarm of a host has autolock on. Autolock encrypts the key file of the node, so this
     works even if no manager answers."""
-    (result,) = reader.ask(query_script('grep -q ENCRYPTED "$1"/swarm/certificates/*.key', data_root))
+    (result,) = reader.ask(query("grep", "-q", "ENCRYPTED", f"{data_root}/{NODE_KEY}"))
     return result.ok
 
 
