@@ -245,9 +245,15 @@ SIGNATURES = (
         over=ENGINE_READY_LINE,
     ),
     LogSignature(
-        r"[Ee]nabling IP forwarding failed",
+        r"[Ee]nabling IP forwarding failed|failed to set IP forwarding",
         "the engine may not switch on IP forwarding",
         "`sysctl -w net.ipv4.ip_forward=1` on the host",
+        over=ENGINE_READY_LINE,
+    ),
+    LogSignature(
+        r"IPv4 forwarding is disabled: check",
+        "IP forwarding is off, and an engine with the firewall backend nftables does not switch it on",
+        "`sysctl -w net.ipv4.ip_forward=1` on the host, and keep it in a file of /etc/sysctl.d",
         over=ENGINE_READY_LINE,
     ),
     LogSignature(

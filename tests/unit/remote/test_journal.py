@@ -76,6 +76,12 @@ CAUSE_BY_LINE = {
     "Error starting daemon: Error initializing network controller: Enabling IP forwarding failed": (
         "the engine may not switch on IP forwarding"
     ),
+    "failed to set IP forwarding '/proc/sys/net/ipv4/ip_forward' = '1': read-only file system": (
+        "the engine may not switch on IP forwarding"
+    ),
+    'error creating default "bridge" network: IPv4 forwarding is disabled: check your host': (
+        "IP forwarding is off, and an engine with the firewall backend nftables does not switch it on"
+    ),
     "failed to create NAT chain DOCKER: iptables failed": (
         "the engine can't write its firewall rules (moby#50443)"
     ),
