@@ -1,5 +1,5 @@
-"""What Overweave assumes of Docker beyond its documented API. tests/lab/test_docker_insides.py checks each
-value on a running engine, and names the tables and scripts that have further ones."""
+"""What Overweave assumes of Docker beyond its documented API. tests/lab/docker_insides.py has a check of
+each value, and names the tables and scripts that have further ones."""
 
 ENGINE_PID_FILE = "/run/docker.pid"
 DATA_ROOT = "/var/lib/docker"
