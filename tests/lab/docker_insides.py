@@ -13,9 +13,11 @@ from overweave.agent.model import docker_insides as insides
 from overweave.core.model import MANAGER_PORT, VNIS_OPTION, VXLAN_OVERHEAD, VXLAN_PORT
 from overweave.network.planning.gateway_bridge import DEFAULT_POOLS
 from overweave.network.underlay.free_subnets import ENGINES_POOL
+from overweave.remote.facts.net.overlay_namespaces import FIND_OVERLAYS_SCRIPT
 from overweave.remote.steps.election import ELECTION_ERRORS
 
 PRELUDE = f"""\
+{FIND_OVERLAYS_SCRIPT}
 cd "$(docker info -f '{{{{.DockerRootDir}}}}')"
 container=$(docker inspect -f '{{{{.Id}}}}' server)
 sandbox=$(docker inspect -f '{{{{.NetworkSettings.SandboxID}}}}' server)
@@ -49,7 +51,7 @@ def _expect_subnet(name: str, subnet: IPv4Network) -> str:
 
 BALANCER = _print_name(insides.BALANCER_NAMESPACE, "overlay")
 APART_BRIDGE = _print_name(insides.NETWORK_BRIDGE, "apart")
-IN_OVERLAY = 'nsenter --net=$(find /run/docker/netns -type f -name "*-$(printf %.9s $overlay)*")'
+IN_OVERLAY = "nsenter --net=$(find_overlay_namespace $overlay)"
 GATEWAY_ENDPOINTS = _inspect_network(insides.GATEWAY_BRIDGE, "json .Containers")
 
 ON_EVERY_ENGINE = {
@@ -100,6 +102,12 @@ ON_EVERY_ENGINE = {
     "network/underlay/free_subnets.py: ENGINES_POOL": _expect_subnet(
         "ingress", next(ENGINES_POOL.subnets(new_prefix=24))
     ),
+    "remote/overlay-namespaces.sh: an overlay's mount is named for its network": """
+        list_overlay_namespaces | holds "^[0-9]+ /run/docker/netns/[^ ]+ $(printf %.9s $overlay)[^ ]* -$" """,
+    "remote/overlay-namespaces.sh: an overlay's device tells its network": """
+        expect $(ask_network_of_vni $(read_overlay_vni $(find_overlay_namespace $overlay))) $overlay""",
+    "remote/overlay-namespaces.sh: no other namespace counts as an overlay's": """
+        expect $(list_overlay_namespaces | wc -l) $(docker network ls -qf driver=overlay | wc -l)""",
     "network/units/finish-boot.sh: a container's saved state": """
         for pattern in '"State":[{][^{}]*"Running":true[^{}]*"Error":""' '"HasBeenStartedBefore":true' \\
           '"HasBeenManuallyStopped":false' '"RestartCount":0' '"StartedAt":"2' '"FinishedAt":"'; do

@@ -27,8 +27,18 @@ EXCEPTIONS = {
     "network/units/finish-boot.sh",
     "remote/take-back.sh",
     "remote/undo-made.sh",
+    "remote/overlay-namespaces.sh",
     # It tells users about an upgrade.
     "checks/preflight/advisories.txt",
+    # These still have their own.
+    "agent/project/base/state.py",
+    "agent/project/health/containers.py",
+    "agent/project/images/store.py",
+    "network/units/boot_unit.py",
+    "remote/facts/docker/networks.py",
+    "remote/facts/net/inspect-namespaces.sh",
+    "remote/facts/net/overlay_namespaces.py",
+    "traffic/trace/ends.py",
 }
 
 
