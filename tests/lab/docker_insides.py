@@ -169,6 +169,7 @@ WITH_NFTABLES_AND_CONTAINERD_INSIDE = {
     "remote/journal.py: the error without IP forwarding": """
         grep -aq 'IPv4 forwarding is disabled: check' /proc/$engine/exe""",
     "BRIDGES_TABLE": f"nft list table ip {insides.BRIDGES_TABLE}",
+    "ENCRYPTION_TABLE": f"nft list table ip {insides.ENCRYPTION_TABLE}",
     "BRIDGE_CHAIN, ISOLATION_COMMENT": f"""
         nft list chain ip {insides.BRIDGES_TABLE} {insides.BRIDGE_CHAIN.format(APART_BRIDGE)} |
           holds 'drop comment "{insides.ISOLATION_COMMENT}"'""",

@@ -17,7 +17,7 @@ CASES = [*listed.ON_EVERY_ENGINE, *listed.WITH_DEFAULT_SETTINGS, *listed.WITH_NF
 INSIDE = re.compile(
     r"/run/(docker[/.](?!sock)|containerd)|/var/lib/(docker|containerd)\b|docker/key\.json|/engine-id"
     r"|config\.v2|hostconfig\.json|local-kv|metadata\.db|swarm/(docker-state|certificates|raft|worker)"
-    r"|ingress[-_]sbox|\blb_|DOCKER-[A-Z]|docker-(bridges|lb-)|\bvx-|127\.0\.0\.11"
+    r"|ingress[-_]sbox|\blb_|DOCKER-[A-Z]|docker-(bridges|overlay|lb-)|\bvx-|127\.0\.0\.11"
     r"|^(docker0|docker_gwbridge|br0|lb-|gateway_|DOCKER)$|(network|-f) docker_gwbridge"
 )
 """Messages may name a bridge, but no code compares with one."""

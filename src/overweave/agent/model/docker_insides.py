@@ -41,7 +41,7 @@ NAT_CHAIN = "DOCKER"
 USER_CHAIN = "DOCKER-USER"
 ISOLATION_CHAIN = "DOCKER-ISOLATION-STAGE-1"
 # With the firewall backend nftables.
-BRIDGES_TABLE = "docker-bridges"
+BRIDGES_TABLE, ENCRYPTION_TABLE = "docker-bridges", "docker-overlay"
 BRIDGE_CHAIN, ISOLATION_COMMENT = "filter-forward-in__{}", "ICC"
 BALANCER_TABLE, BALANCER_MAP = "docker-lb-nat", "nat-service-vip"
 

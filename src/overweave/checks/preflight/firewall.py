@@ -8,7 +8,7 @@ from functools import reduce
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from operator import or_
 
-from overweave.agent.model.docker_insides import CHAIN_PREFIX, DEFAULT_BRIDGE
+from overweave.agent.model.docker_insides import BRIDGES_TABLE, CHAIN_PREFIX, DEFAULT_BRIDGE
 from overweave.core.findings import Finding, Outage, Severity, error, note, warning
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -335,7 +335,7 @@ def find_missing_engine_rules(host: HostFacts, firewall: Firewall) -> Finding | 
     filters = (t for t in tables if (t.family, t.name) == ("ip", "filter") and t.tool is not Tool.NFT)
     forward = [table.chains["FORWARD"] for table in filters if "FORWARD" in table.chains]
     has_filter = any(rule.target.startswith(CHAIN_PREFIX) for chain in forward for rule in chain.rules)
-    if firewall.problem or firewall.tool is None or any("docker" in table.name for table in tables):
+    if firewall.problem or firewall.tool is None or any(table.name == BRIDGES_TABLE for table in tables):
         return None
     if is_iptables_disabled(host):
         if has_filter or not any(chain.policy == RuleAction.DROP for chain in forward):

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import field, replace
 
-from overweave.agent.model.docker_insides import NAT_CHAIN
+from overweave.agent.model.docker_insides import ENCRYPTION_TABLE, NAT_CHAIN
 from overweave.agent.model.labels import HOLD_TABLES
 from overweave.agent.model.routed_config import GUARD_TABLE, NAMES_TABLE
 from overweave.core.command import CommandResult, Query, query_script
@@ -106,6 +106,8 @@ def question(
     skipped_tables = {(table.family, table.name) for table in tables if table.tool is Tool.IPTABLES_NFT}
     # The agent of a routed network compares these itself, and they drop nothing that it needs.
     skipped_tables |= {("inet", GUARD_TABLE), ("inet", NAMES_TABLE)}
+    # It drops only what arrives in clear for an encrypted network, but each of its rules reads as a "maybe".
+    skipped_tables |= {("ip", ENCRYPTION_TABLE), ("ip6", ENCRYPTION_TABLE)}
     problem = ""
     if any(len(result.stdout) >= MAX_RULESET_BYTES for result in (iptables_nft, iptables_legacy, nft_json)):
         problem = f"there are more than {MAX_RULESET_BYTES / 1e6:.1f} MB of rules"
