@@ -249,7 +249,7 @@ def _resize_ingress(planner: SwarmPlanner, first_manager: str) -> list[Step]:
     )
     mtu = compute_mtu_option(planner.facts, choose_new_underlay_mtu(planner.facts))
     if (
-        not (planner.fleet.tunnel or over_ipv6 or mtu < 1500)
+        not (planner.fleet.tunnel or (over_ipv6 and mtu != 1500) or mtu < 1500)
         or parse_docker_version(engine.version) < FIRST_WITH_INGRESS
     ):
         return []

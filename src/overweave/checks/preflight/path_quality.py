@@ -6,19 +6,22 @@ import shlex
 from collections.abc import Iterator, Mapping
 
 from overweave.core.findings import Finding, Severity, note, warning
-from overweave.core.ip import is_ipv6
+from overweave.core.ip import IPV6_HEADER_EXTRA, is_ipv6
 from overweave.core.model import MTU_OPTION
+from overweave.network.driver.overhead import FIRST_WITH_ROOM_FOR_IPV6
 from overweave.network.planning.network import (
     compute_container_mtu,
     compute_mtu_option,
     compute_needed_underlay_mtu,
     compute_payload_mtu,
     find_existing_overlay,
+    find_ipv6_allowances,
 )
 from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.base.parsing import parse_uint
 from overweave.remote.facts.between.paths import MeasuredPath, PairFacts, Pings
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.steps import abbreviate_names
 
 from .directions import Direction, DirectionGroup, format_directions, group_failing_directions
 from .paths import is_path_dead
@@ -43,23 +46,28 @@ def compute_required_path_mtu(facts: FleetFacts) -> int:
         return compute_payload_mtu(fleet, fleet.network.mtu)
     if network := find_existing_overlay(facts):
         # One that left no room for IPv6 has to be replaced, and the measurement must not prevent that.
-        fitting = min(
-            [
-                compute_needed_underlay_mtu(network, (a.address for a in advertise)),
-                *(a.mtu for a in advertise),
-            ]
-        )
+        fitting = min([compute_needed_underlay_mtu(network, facts), *(a.mtu for a in advertise)])
         return max(compute_needed_underlay_mtu(network), fitting)
     return min(a.mtu for a in advertise)
 
 
 def check_mtu_fits_ipv6(facts: FleetFacts) -> Iterator[Finding]:
     """Warn of overlays whose full packets don't fit an IPv6 underlay, such as those created without an MTU
-    option."""
+    option, and of engines that give their containers different MTUs there."""
     vteps = [a.address for a in choose_advertise_addresses(facts)[0].values()]
     if len(vteps) < 2 or not all(map(is_ipv6, vteps)):
         return
-    max_mtu_option = compute_mtu_option(facts, None)
+    allowances = find_ipv6_allowances(facts)
+    older = [name for name in allowances if not allowances[name]]
+    if older and len(older) < len(allowances):
+        yield warning(
+            "engine.mtu",
+            f"over IPv6, containers on {abbreviate_names(older)} get an MTU that is {IPV6_HEADER_EXTRA} "
+            f"bytes larger than on the hosts with Docker {FIRST_WITH_ROOM_FOR_IPV6} or later",
+            matters="the newer hosts drop their full packets; TCP adapts, but large UDP datagrams are lost",
+            fix=f"upgrade Docker there to {FIRST_WITH_ROOM_FOR_IPV6} or later",
+        )
+    max_mtu_option, allowance = compute_mtu_option(facts, None), min(allowances.values(), default=0)
     overlays = {n.name: n for host in facts.hosts.values() for n in host.networks if n.driver == "overlay"}
     for name, network in sorted(overlays.items()):
         # Users' options are any text.
@@ -76,8 +84,9 @@ def check_mtu_fits_ipv6(facts: FleetFacts) -> Iterator[Finding]:
             fix = "when no container is on it: `overweave deploy-overlay --replace-network`"
         yield warning(
             "network.mtu",
-            f"containers on {name} have the MTU {compute_container_mtu(network)}, "
-            f"which is {excess} bytes too much: VXLAN takes 70 bytes over IPv6, and engines leave 50",
+            f"containers on {name} have the MTU {compute_container_mtu(network) - allowance}, "
+            f"which is {excess} bytes too much: VXLAN takes 70 bytes over IPv6"
+            + ("" if allowance else f", and Docker before {FIRST_WITH_ROOM_FOR_IPV6} leaves 50"),
             matters="full packets are dropped; TCP recovers only if an ICMP error reports that",
             fix=fix,
         )

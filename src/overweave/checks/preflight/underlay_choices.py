@@ -68,9 +68,7 @@ def _determine_mtu(facts: FleetFacts) -> tuple[int | None, str]:
         manager = find_subnet_manager(facts.fleet)
         return facts.fleet.network.mtu, f"{manager} passes it" if manager else "it was given"
     if network := find_matching_overlay(facts):
-        return compute_needed_underlay_mtu(
-            network, (advertise.address for advertise in underlay)
-        ), "the network has it"
+        return compute_needed_underlay_mtu(network, facts), "the network has it"
     if tunnels := [host.tunnel.settings.mtu for host in facts.hosts.values() if host.tunnel.settings]:
         return min(tunnels), "the tunnel has it"
     if path := facts.bottleneck:

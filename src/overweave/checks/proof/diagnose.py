@@ -183,7 +183,7 @@ def _format_mtu_fix_hint(largest: int, context: DiagnosisContext) -> str:
         return "`overweave preflight` measures the hosts' MTU; if that fits, look for a filter or a shaper"
     if not context.foreign:
         return "set `network: mtu:` to the smallest on the path and deploy with --replace-network"
-    # Engines take 50 bytes off the option, whatever VXLAN needs.
+    # Older engines leave no room for IPv6, and this value fits all.
     extra_overhead = (
         max(map(get_vxlan_overhead, context.vteps.values()), default=VXLAN_OVERHEAD) - VXLAN_OVERHEAD
     )

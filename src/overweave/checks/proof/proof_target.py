@@ -42,7 +42,7 @@ MAX_ISOLATION_TARGETS = 5
 class ProofTarget:
     """The network under a connectivity test, and what the test needs to know about it.
 
-    - ``mtu``: the containers' MTU.
+    - ``mtu``: the containers' MTU; the smallest, if their engines differ in it.
     - ``vteps``: each host's advertised address.
     - ``images``: by host, the image for a probe container, used where there is no anchor container.
     - ``busybox``: the image that checks pairs of hosts without Python.
@@ -163,8 +163,8 @@ def find_proof_target(session: Session, facts: FleetFacts, choice: Choice) -> Pr
     return ProofTarget(
         network=fleet.network.name,
         network_id=network_fact.id,
-        mtu=compute_container_mtu(network_fact),
-        underlay_mtu=compute_needed_underlay_mtu(network_fact, (a.address for a in advertise.values())),
+        mtu=compute_container_mtu(network_fact, facts),
+        underlay_mtu=compute_needed_underlay_mtu(network_fact, facts),
         vteps={name: a.address for name, a in advertise.items()} | backend.routers(facts),
         closed=drained_hosts,
         images={name: choose_probe_image(fleet, facts.hosts[name]) for name in fleet.names},

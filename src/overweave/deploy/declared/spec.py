@@ -30,6 +30,7 @@ from overweave.network.planning.network import (
     compute_mtu_limit,
     compute_mtu_option,
     compute_needed_underlay_mtu,
+    keep_former_mtu_option,
 )
 from overweave.network.planning.network_diff import (
     ENGINE_ADDED_OPTIONS,
@@ -73,6 +74,7 @@ def build_create_body(
         mtu = choose_extra_network_mtu(facts, network.name)
     existing = facts.hosts[host].network(network.name)
     existing = existing if existing and existing.spans_hosts else None
+    mtu = keep_former_mtu_option(facts, mtu, existing)
     if network.kept and existing:
         options = {} if network.mtu else {MTU_OPTION: str(min(mtu, compute_needed_underlay_mtu(existing)))}
         return build_existing_network_spec(replace(existing, options=existing.options | options))

@@ -79,11 +79,16 @@ class DataPath(ABC):
 
     @abstractmethod
     def compute_container_mtu(self, network: NetworkFact) -> int:
-        """Return how many bytes a container can send in one packet."""
+        """Return how many bytes a container can send in one packet if the hosts talk by IPv4."""
 
     @abstractmethod
     def compute_underlay_mtu(self, network: NetworkFact) -> int:
         """Return the MTU that the network needs between hosts over IPv4."""
+
+    def find_ipv6_allowances(self, facts: FleetFacts) -> dict[str, int]:
+        """Return, by host, the bytes that it takes off its containers' MTU by itself if the hosts talk by
+        IPv6. A host that is not listed has no say."""
+        return {}
 
     @abstractmethod
     def find_transport(self, hosts: Iterable[HostFacts], network: str) -> Transport:

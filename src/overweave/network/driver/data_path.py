@@ -10,7 +10,10 @@ from overweave.fleet.interface.data_path import DataPath, Transport
 from overweave.fleet.interface.ports import RequiredPort
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.docker.engine import NetworkFact
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
+
+from .overhead import compute_engine_overhead
 
 ENGINE_PROCESS_NAMES = frozenset({"dockerd", "dockerd-current", "docker"})
 GOSSIP_ISSUES = "moby#33416, moby#29979, swarmkit#1434"
@@ -81,6 +84,18 @@ class OverlayDriverDataPath(DataPath):
     def compute_underlay_mtu(self, network: NetworkFact) -> int:
         """Return the MTU that the network needs between hosts over IPv4: its MTU option, or 1500."""
         return int(network.options.get(MTU_OPTION, 1500))
+
+    def find_ipv6_allowances(self, facts: FleetFacts) -> dict[str, int]:
+        """Return what each engine's version allows for IPv6. A swarm's nodes outside the run count too,
+        because they share its networks."""
+        own = set(map(facts.node_id, facts.hosts))
+        versions = {node.name: node.engine for node in facts.nodes.values() if node.id not in own}
+        versions |= {name: engine.version for name, engine in facts.engines.items()}
+        return {
+            name: compute_engine_overhead(version, over_ipv6=True) - VXLAN_OVERHEAD
+            for name, version in versions.items()
+            if version
+        }
 
     def find_transport(self, hosts: Iterable[HostFacts], network: str) -> Transport:
         """Return the default description of the transport between hosts; for this driver it does not depend

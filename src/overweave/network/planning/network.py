@@ -107,8 +107,17 @@ def choose_extra_network_mtu(facts: FleetFacts, name: str) -> int:
     between hosts. A network that already exists with the uncapped value keeps that value.
     """
     interface_option, existing = compute_mtu_option(facts, None), find_existing_overlay(facts, name)
-    is_uncapped = existing and existing.options.get(MTU_OPTION, "1500") == str(interface_option)
-    return interface_option if is_uncapped else compute_mtu_limit(facts)
+    uncapped = keep_former_mtu_option(facts, interface_option, existing)
+    is_uncapped = existing and existing.options.get(MTU_OPTION, "1500") == str(uncapped)
+    return uncapped if is_uncapped else compute_mtu_limit(facts)
+
+
+def keep_former_mtu_option(facts: FleetFacts, wanted: int, existing: NetworkFact | None) -> int:
+    """Return the MTU option ``wanted``, or that of the ``existing`` network if it differs only by the room
+    for IPv6 that older engines needed. After their upgrade, those few bytes are not worth a new network."""
+    former = wanted - max(find_ipv6_allowances(facts).values(), default=0)
+    fits = existing and existing.options.get(MTU_OPTION, "1500") == str(former)
+    return former if fits and not compute_extra_ipv6_overhead(facts) else wanted
 
 
 def compute_mtu_limit(facts: FleetFacts, *, ahead: bool = False) -> int:
@@ -129,16 +138,28 @@ def compute_mtu_option(facts: FleetFacts, mtu: int | None) -> int:
         if mtu
         else min((a.mtu for a in advertise.values()), default=1500)
     )
-    return size - compute_extra_ipv6_overhead(a.address for a in advertise.values())
+    return size - compute_extra_ipv6_overhead(facts)
 
 
-def compute_extra_ipv6_overhead(vteps: Iterable[str]) -> int:
-    """Return the extra header bytes that VXLAN needs if any host address in ``vteps`` is IPv6, else 0.
+def find_ipv6_allowances(facts: FleetFacts, network: NetworkFact | None = None) -> dict[str, int]:
+    """Return, by host, the bytes that it takes off its containers' MTU for the header of IPv6, on an existing
+    network or else on the wanted one. It is empty if the hosts talk by IPv4."""
+    data_path = find_data_path(network) if network else backend_of(facts.fleet).data_path
+    return data_path.find_ipv6_allowances(facts) if _talks_by_ipv6(facts) else {}
 
-    Docker does not allow for these bytes: it always subtracts 50, the overhead of IPv4, from the MTU
-    option.
-    """
-    return IPV6_HEADER_EXTRA if any(map(is_ipv6, vteps)) else 0
+
+def compute_extra_ipv6_overhead(facts: FleetFacts, network: NetworkFact | None = None) -> int:
+    """Return the bytes that a network's MTU option must leave free for the header of IPv6, because some host
+    does not by itself."""
+    if not _talks_by_ipv6(facts):
+        return 0
+    return IPV6_HEADER_EXTRA - min(find_ipv6_allowances(facts, network).values(), default=0)
+
+
+def _talks_by_ipv6(facts: FleetFacts) -> bool:
+    return any(
+        is_ipv6(advertise.address) for advertise in facts.derive(choose_advertise_addresses)[0].values()
+    )
 
 
 def compute_payload_mtu(fleet: Fleet, mtu: int) -> int:
@@ -162,17 +183,22 @@ def find_matching_overlay(facts: FleetFacts) -> NetworkFact | None:
     return network if network and not list_network_differences(facts, network) else None
 
 
-def compute_container_mtu(network: NetworkFact) -> int:
-    """Return the MTU of containers on a network as it was created, whatever the underlay's MTU is now."""
-    return find_data_path(network).compute_container_mtu(network)
+def compute_container_mtu(network: NetworkFact, facts: FleetFacts | None = None) -> int:
+    """Return the MTU of containers on a network as it was created, whatever the underlay's MTU is now.
 
-
-def compute_needed_underlay_mtu(network: NetworkFact, vteps: Iterable[str] = ()) -> int:
-    """Return the MTU that a network needs between the hosts at ``vteps``, whatever their MTU is now.
-
-    Without ``vteps``, IPv4 is assumed, where an overlay needs just its MTU option.
+    If it differs between the hosts of ``facts``, that is the smallest. Without ``facts``, IPv4 is assumed.
     """
-    return find_data_path(network).compute_underlay_mtu(network) + compute_extra_ipv6_overhead(vteps)
+    allowances = find_ipv6_allowances(facts, network) if facts else {}
+    return find_data_path(network).compute_container_mtu(network) - max(allowances.values(), default=0)
+
+
+def compute_needed_underlay_mtu(network: NetworkFact, facts: FleetFacts | None = None) -> int:
+    """Return the MTU that a network needs between the hosts of ``facts``, whatever their MTU is now.
+
+    Without ``facts``, IPv4 is assumed, where an overlay needs just its MTU option.
+    """
+    extra = compute_extra_ipv6_overhead(facts, network) if facts else 0
+    return find_data_path(network).compute_underlay_mtu(network) + extra
 
 
 def list_network_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
@@ -185,7 +211,7 @@ def list_overlay_differences(facts: FleetFacts, network: NetworkFact) -> list[st
 
     This implements `Backend.network_differences` for Docker's overlay driver.
     """
-    mtu = compute_mtu_option(facts, facts.fleet.network.mtu)
+    mtu = keep_former_mtu_option(facts, compute_mtu_option(facts, facts.fleet.network.mtu), network)
     # If nobody has asked for a size, a smaller one than possible works too.
     if facts.fleet.network.mtu is None and network.driver == "overlay":
         mtu = min(mtu, compute_needed_underlay_mtu(network))

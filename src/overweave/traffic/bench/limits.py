@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from overweave.core.grouping import group_by_key
+from overweave.core.model import VXLAN_OVERHEAD
 
 from .figures import (
     MANY_STREAMS,
@@ -103,7 +104,8 @@ def _find_mtu_limits(devices: Mapping[str, EgressDevice]) -> Iterator[SpeedLimit
         )
         spare = mtu - overhead - inner
         # A tunnel needs room of its own, and the path below it may be narrower than the interfaces.
-        if spare > 0 and not devices[hosts[0]].tunnel:
+        # No network is replaced for the room that an older engine needed for IPv6.
+        if spare > overhead - VXLAN_OVERHEAD and not devices[hosts[0]].tunnel:
             text += (
                 f"; packets could be {spare} bytes larger if the paths between the hosts pass them: "
                 f"`overweave deploy-overlay --mtu {mtu} --replace-network`"

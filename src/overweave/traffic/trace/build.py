@@ -123,7 +123,7 @@ def flag_small_mtus(hops: Iterable[Hop]) -> Iterable[Hop]:
 
 def _suggest_mtu_fix(hop: Hop, needed_mtu: int) -> str:
     raise_mtu = format_namespace_command(hop.space, f"ip link set {hop.name} mtu {needed_mtu}")
-    # Engines take 50 bytes off the option, whatever VXLAN needs.
+    # Older engines leave no room for IPv6, and this value fits all.
     recreate = f"recreate the network with the MTU option {hop.mtu - max(0, hop.overhead - VXLAN_OVERHEAD)}"
     if hop.kind is HopKind.TUNNEL:
         return (

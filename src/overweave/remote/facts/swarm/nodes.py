@@ -83,6 +83,7 @@ class Node:
       `Cluster.authority`. Engines before 17.06 don't report them.
     - ``address``: the address from which the node connects to the managers.
     - ``raft_address``: the address at which the node listens if it is a manager.
+    - ``engine``: the version of its Docker.
     """
 
     id: str
@@ -97,6 +98,7 @@ class Node:
     spec: Mapping[str, Json] = field(default_factory=dict, compare=False)
     authority: str = ""
     raft_address: str = ""
+    engine: str = ""
 
     @property
     def ready(self) -> bool:
@@ -235,4 +237,5 @@ def _parse_node(raw: Json) -> Node:
         spec=dict(spec),
         authority=_parse_ca_identity(raw.get("Description") or {}),
         raft_address=strip_port(get_text_at(manager, "Addr")),
+        engine=get_text_at(raw, "Description", "Engine", "EngineVersion"),
     )
