@@ -153,6 +153,8 @@ class SiteConnection(CannedFactsHost):
             lines = [box.migration]
         elif FILES[QUEUE] in query.words:
             lines = box.tuned
+        elif "proto esp" in line:
+            lines = ["yes"]
         elif line.startswith("ip -json link show dev"):
             lines = [json.dumps([{"qdisc": "fq_codel", "txqlen": 100}])]
         else:

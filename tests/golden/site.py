@@ -12,7 +12,7 @@ import re
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from hashlib import sha256
-from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from itertools import permutations
 
 from overweave.agent.gossip.memberlist import GossipMember
@@ -57,6 +57,7 @@ from overweave.backends.swarm.steps.swarm_network import (
 )
 from overweave.backends.swarm.steps.swarm_secrets import Renewal, UnlockSwarm
 from overweave.core.command import CommandResult, Secret
+from overweave.core.ip import join_address_port
 from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
 from overweave.fleet.interface.advertise import ENGINE_PORT
 from overweave.fleet.interface.lookup import with_backend
@@ -285,7 +286,12 @@ class SiteHost:
                 (
                     Interface("lo", 65536, ()),
                     *(
-                        Interface(name, mtu, tuple(IPv4Interface(a) for a in its))
+                        Interface(
+                            name,
+                            mtu,
+                            tuple(IPv4Interface(a) for a in its if ":" not in a),
+                            tuple(IPv6Interface(a) for a in its if ":" in a),
+                        )
                         for name, (mtu, *its) in self.interfaces.items()
                     ),
                 ),
@@ -741,14 +747,14 @@ class Site:
                 self.shared = self.shared | {"ingress": ["overlay", "swarm", [first], {}, False]}
             case ResizeIngress():
                 driver, scope, subnets, _, joinable = self.shared["ingress"]
-                options = {MTU_OPTION: str(step.mtu)}
+                options = {MTU_OPTION: str(step.mtu)} | ({"encrypted": ""} if step.encrypted else {})
                 self.shared = self.shared | {"ingress": [driver, scope, subnets, options, joinable]}
             case JoinSwarm():
                 assert self.boxes[step.via].manages, f"{step.via} has no token to give"
                 assert self.has_quorum
                 assert step.address == box.at
-                assert step.remotes[0] == f"{self.boxes[step.via].at}:2377"
-                assert f"{box.at}:2377" not in step.remotes
+                assert step.remotes[0] == join_address_port(self.boxes[step.via].at, 2377)
+                assert join_address_port(box.at, 2377) not in step.remotes
                 self._join(box, manager=step.manager)
             case ReserveAddresses():
                 assert box.manages

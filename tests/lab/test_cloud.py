@@ -49,6 +49,43 @@ def can_reach_ssh(bed, name, address):
     return bed.lab.host(name).run(("timeout", "2", "bash", "-c", f"head -c 4 < /dev/tcp/{address}/22")).ok
 
 
+def remove_ipv4(bed):
+    """Set the hosts up as Hetzner's without IPv4, and let ssh reach them by IPv6."""
+    prefix, wanted = f"2001:db8:{SLOT + 1}:", bed.wanted()
+    bed.machine("ip", "address", "add", f"{prefix}:1/64", "dev", bed.lab.spec.bridge, "nodad")
+    known_hosts = bed.lab.known_hosts.read_text()
+    for host in bed.hosts:
+        address = wanted["hosts"][host.name]["address"] = f"{prefix}:1{host.number}"
+        known_hosts = known_hosts.replace(host.address, address)
+        bed.do(host.name, f"ip -4 address flush dev eth0; ip address add 100.65.{host.number}.7/32 dev eth0")
+        bed.do(host.name, f"ip address add {address}/64 dev eth0 nodad")
+    bed.lab.known_hosts.write_text(known_hosts)
+    bed.write(bed.inventory.name, wanted)
+
+
+def test_hosts_without_ipv4_take_a_private_network_and_are_never_in_clear_unasked(tmp_path):
+    with create_cloud_bed(tmp_path, like=()) as bed:
+        remove_ipv4(bed)
+        # Whether it is deployed or refused depends on this machine's kernel.
+        ran = bed.deploy()
+        assert "chose Docker's IPsec" in ran.err
+        if ran.status:
+            assert "the kernel can't encrypt packets (ESP)" in ran.err
+            assert "--no-encrypt" in ran.err
+            ran = bed.deploy("--no-encrypt").ok()
+        assert BOTH_GREEN in ran.out
+
+        for host in bed.hosts:
+            bed.do(host.name, "ip link add eth1 link eth0 up type macvlan mode bridge")
+            bed.do(host.name, f"ip address add 10.77.0.{host.number}/32 dev eth1")
+            bed.do(host.name, "ip route add 10.77.0.0/16 dev eth1")
+        assert bed.deploy().ok().out.startswith(NOTHING_TO_DO)
+        bed.fab("destroy-overlay", "--yes").ok()
+        ran = bed.deploy().ok()
+        assert "chose host1 10.77.0.1 (eth1), host2 10.77.0.2 (eth1)" in ran.err
+        assert BOTH_GREEN in ran.out
+
+
 def test_deploy_detects_private_addresses_and_path_mtu(tmp_path):
     with create_cloud_bed(tmp_path) as bed:
         report = tmp_path / "report.json"

@@ -8,6 +8,8 @@ import pytest
 from tests.lab import swarms
 from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 
+from overweave.network.driver.overhead import compute_engine_overhead
+
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 ADDRESSES = {f"host{number}": f"fd00:96::1{number}" for number in (1, 2, 3)}
 LISTEN = "--listen-addr '[::]:2377'"
@@ -43,6 +45,10 @@ def test_ipv6_swarm_deploys_with_reduced_mtu_and_doctor_flags_ingress_mtu(swarm)
 
     # The swarm came with an ingress network of the engines' own size.
     healthy = json.loads(swarm.fab("doctor", "--json", "-").ok().out)
+    version = swarm.do("host1", "docker version --format '{{.Server.Version}}'")
+    if compute_engine_overhead(version, over_ipv6=True) == 1500 - MTU:
+        assert healthy["findings"] == []
+        return
     (warning,) = healthy["findings"]
     assert warning["seen"].startswith("containers on ingress have the MTU 1450, which is 20 bytes too much")
     swarms.remove_ingress(swarm)

@@ -15,6 +15,7 @@ from overweave.fleet.interface.lookup import backend_of, describe_control_plane,
 from overweave.fleet.session import Session
 from overweave.network.engines.needs import EngineWaiting, get_lack
 from overweave.network.planning.network import has_leftover_probes
+from overweave.network.tunnel.default import add_ipsec, has_default_ipsec
 from overweave.network.underlay.tunnel_interface import resolve_tunnel
 from overweave.network.units.monitor import resolve_monitor
 from overweave.remote.facts.docker.engine import Engine
@@ -53,7 +54,11 @@ def gather_facts(session: Session, affected: Collection[str] | None = None) -> F
     if fleet.open_firewall is None and any(host.openings for host in hosts.values()):
         fleet = replace(fleet, open_firewall=True)
     session.continue_with(resolve_monitor(fleet, hosts))
-    return session.remember(backend_of(session.fleet).gather(session, hosts))
+    facts = backend_of(session.fleet).gather(session, hosts)
+    if has_default_ipsec(facts):
+        session.continue_with(add_ipsec(session.fleet))
+        facts = facts.with_fleet(add_ipsec(facts.fleet))
+    return session.remember(facts)
 
 
 def begin_gathering(session: Session) -> None:

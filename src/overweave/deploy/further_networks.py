@@ -16,7 +16,7 @@ from overweave.core.errors import FleetError, Refused
 from overweave.core.parallel import start_in_background
 from overweave.fleet.networks import find_fleet_networks, find_outdated_networks, list_networks
 from overweave.fleet.session import Session
-from overweave.network.tunnel.default import needs_default_tunnel, plan_decline_records
+from overweave.network.tunnel.default import needs_default_ipsec, needs_default_tunnel, plan_decline_records
 from overweave.remote.steps import Plan
 
 from .model import Deployment, DeploymentRequest
@@ -77,7 +77,7 @@ def are_networks_settled(session: Session, projects: tuple[ComposeProject, ...])
     facts, selection = session.found, NetworkSelection(projects, listed=False, restarts=True)
     if not all(host.running and host.before for host in facts.hosts.values()):
         return False
-    if needs_default_tunnel(facts) or plan_decline_records(facts):
+    if needs_default_tunnel(facts) or needs_default_ipsec(facts) or plan_decline_records(facts):
         return False
     unproven = start_in_background(partial(find_unproven_networks, session, facts, list_networks(facts)))
     if facts.fleet.open_firewall:

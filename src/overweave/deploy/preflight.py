@@ -23,7 +23,9 @@ from overweave.network.tunnel.connections import get_configured_relays
 from overweave.network.tunnel.default import (
     add_decline_hint,
     add_default_tunnel,
+    add_ipsec,
     format_addresses,
+    needs_default_ipsec,
     needs_default_tunnel,
 )
 from overweave.network.underlay.public_paths import find_public_addresses
@@ -37,11 +39,18 @@ def run_preflight(
     """Find what would break a deployment. Leaves nothing on the hosts.
 
     It also decides what keeps the hosts' traffic off a public network, for the rest of the session: a private
-    subnet that passes its tests, or else the tunnel.
+    subnet that passes its tests, or else the tunnel, or over IPv6 IPsec.
     """
     started = session.clock.monotonic()
     facts = gathered or gather_after_election(session)
+    added_ipsec = False
     while True:
+        if needs_default_ipsec(facts):
+            session.progress(
+                "", "chose Docker's IPsec, because of public IPv6 addresses; it needs IP protocol 50"
+            )
+            session.continue_with(add_ipsec(facts.fleet))
+            facts, added_ipsec = facts.with_fleet(session.fleet), True
         if needs_default_tunnel(facts):
             public = format_addresses(find_public_addresses(facts))
             session.progress("", f"chose the encrypted tunnel, because of public addresses: {public}")
@@ -56,7 +65,7 @@ def run_preflight(
         facts = facts.with_fleet(session.fleet)
     for line in explain_underlay_choices(tested):
         session.progress("", line)
-    findings = tuple(add_decline_hint(problems, tested.fleet))
+    findings = tuple(add_decline_hint(problems, tested.fleet, added_ipsec=added_ipsec))
     return Preflight(session.fleet.names, findings, session.clock.monotonic() - started), tested
 
 

@@ -23,6 +23,7 @@ from overweave.network.planning.replacement import add_reconnections
 from overweave.network.tunnel.default import (
     DECLINE_HINT,
     describe_missing_encryption,
+    needs_default_ipsec,
     needs_default_tunnel,
     plan_decline_records,
 )
@@ -217,7 +218,7 @@ class _Rounds:
     def plan_again(self) -> Plan:
         """Gather fresh facts, plan the remaining changes, and have them confirmed."""
         self.facts = gather_after_election(self.session, self.done.affected_facts)
-        if needs_default_tunnel(self.facts):
+        if needs_default_tunnel(self.facts) or needs_default_ipsec(self.facts):
             self.measure_again()
         else:
             # Without the survey, the next plan would guess at endpoints that the first one has measured.

@@ -115,7 +115,7 @@ def _plan_decline(facts: FleetFacts) -> Plan:
     """
     members, underlay = find_member_addresses(facts), choose_underlay_addresses(facts)[0]
     addresses = {name: own.address for name, own in underlay.items() if name in members}
-    return plan_remembering_decline(facts) if select_public_addresses(addresses) else Plan()
+    return plan_remembering_decline(facts) if select_public_addresses(facts, addresses) else Plan()
 
 
 def _check_direct_reachability(facts: FleetFacts) -> list[Refused]:

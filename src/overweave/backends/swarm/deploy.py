@@ -12,6 +12,7 @@ from functools import cached_property
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6, join_address_port
+from overweave.core.model import ENCRYPTED
 from overweave.fleet.interface.advertise import Advertise
 from overweave.network.engines.images import provide_images
 from overweave.network.planning import anchor
@@ -30,6 +31,7 @@ from overweave.network.planning.planner import (
     start_engines,
 )
 from overweave.network.underlay.free_subnets import choose_free_swarm_pool
+from overweave.network.underlay.public_paths import is_on_public_ipv6
 from overweave.network.units import address_unit, boot_unit
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
@@ -242,20 +244,22 @@ def begin_swarm(planner: SwarmPlanner) -> Stage:
 
 def _resize_ingress(planner: SwarmPlanner, first_manager: str) -> list[Step]:
     """Return the step that sets the ingress network's MTU, if needed: in a tunnel, over IPv6 or on a narrow
-    underlay, packets of the engines' default size don't fit."""
+    underlay, packets of the engines' default size don't fit. On public IPv6, it gets the overlay's
+    IPsec too."""
     engine, over_ipv6 = (
         planner.facts.engines[first_manager],
         is_ipv6(planner.advertise[first_manager].address),
     )
     mtu = compute_mtu_option(planner.facts, choose_new_underlay_mtu(planner.facts))
+    encrypted = ENCRYPTED in planner.fleet.network.options and is_on_public_ipv6(planner.facts)
     if (
-        not (planner.fleet.tunnel or (over_ipv6 and mtu != 1500) or mtu < 1500)
+        not (encrypted or planner.fleet.tunnel or (over_ipv6 and mtu != 1500) or mtu < 1500)
         or parse_docker_version(engine.version) < FIRST_WITH_INGRESS
     ):
         return []
     carrier = "tunnel" if planner.fleet.tunnel else "underlay"
     why = "the header of IPv6 needs room" if over_ipv6 else f"its packets have to fit into the {carrier}"
-    return [ResizeIngress(first_manager, why, mtu)]
+    return [ResizeIngress(first_manager, "it crosses a public network" if encrypted else why, mtu, encrypted)]
 
 
 def remove_lost_nodes(planner: SwarmPlanner) -> Stage:

@@ -16,7 +16,7 @@ from overweave.deploy.open_firewalls import open_firewalls_first
 from overweave.fleet.session import Session
 from overweave.network.firewall.plans import plan_firewall_closing, plan_firewall_opening
 from overweave.network.guard.plans import plan_guard
-from overweave.network.tunnel.default import needs_default_tunnel, plan_decline_records
+from overweave.network.tunnel.default import is_in_clear_unasked, plan_decline_records
 from overweave.network.underlay.members import find_member_addresses
 from overweave.network.underlay.public_paths import select_public_addresses
 from overweave.network.units import monitor
@@ -92,8 +92,8 @@ def plan_address_change(session: Session, facts: FleetFacts, name: str) -> Plan:
 def _refuse_first_public_address(facts: FleetFacts, name: str) -> None:
     """Raise `Refused` if the host's new address would take a private fleet's traffic onto a public network,
     in clear. A fleet that is there already must be able to get a moved host back before it is encrypted."""
-    is_private = not select_public_addresses(find_member_addresses(facts))
-    if is_private and needs_default_tunnel(rejoin.simulate_host_left(facts, name)):
+    is_private = not select_public_addresses(facts, find_member_addresses(facts))
+    if is_private and is_in_clear_unasked(rejoin.simulate_host_left(facts, name)):
         raise Refused(
             "its new address is public, and the overlay is not encrypted",
             host=name,

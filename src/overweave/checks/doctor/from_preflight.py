@@ -43,6 +43,7 @@ SHARED_PREFLIGHT_CHECKS: tuple[Check, ...] = (
     foreign_vxlan.check_vxlan_port_conflicts,
     foreign_vxlan.check_upcoming_vni_conflicts,
     encryption.check_public_traffic_encrypted,
+    encryption.check_networks_have_ipsec,
     tunnel.check_unique_tunnel_keys,
     tunnel_move.check_tunnel_fragmentation,
     resources.check_disk_space,

@@ -47,6 +47,7 @@ CHECKS: tuple[Check, ...] = (
     network.check_routed_only_features,
     addresses.check_advertise_addresses,
     encryption.check_tunnel_before_public_address,
+    encryption.check_networks_have_ipsec,
     encryption.check_declined_tunnel_absent,
     tunnel.check_wireguard_available,
     tunnel.check_unique_tunnel_keys,

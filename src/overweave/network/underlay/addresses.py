@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Container, Mapping
 from dataclasses import replace
 from ipaddress import IPv4Interface, IPv6Interface, ip_address
 from types import MappingProxyType
@@ -16,10 +16,10 @@ from overweave.fleet.interface.lookup import backend_of
 from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.tunnel import INTERFACE
-from overweave.remote.facts.net.interfaces import Interface, Interfaces
+from overweave.remote.facts.net.interfaces import Interface, Interfaces, Route
 
 from .members import find_member_addresses
-from .private_subnet import find_shared_private_addresses
+from .private_subnet import find_shared_private_addresses, is_public_address, list_own_subnets
 from .tunnel_interface import assign_tunnel_addresses, choose_tunnel_mtu, get_kept_address
 
 IPV4, IPV6 = "127.0.0.1", "::1"
@@ -47,11 +47,15 @@ def _make_advertise(interface: Interface, address: str, why: str) -> Advertise:
 
 
 def choose_addresses(
-    hosts: AddressCandidates, nodes: Mapping[str, str] = MappingProxyType({})
+    hosts: AddressCandidates,
+    nodes: Mapping[str, str] = MappingProxyType({}),
+    members: Collection[str] = (),
+    failed: Container[str] = (),
 ) -> tuple[dict[str, Advertise], list[Refused]]:
     """The advertise address of every host, and a refusal for each host without one.
 
-    ``nodes``: the addresses of hosts that are in a swarm already, as the swarm knows them.
+    ``nodes``: the addresses of hosts that are in a swarm already, as the swarm knows them. ``members``:
+    the addresses in use with any backend. ``failed``: those at which the hosts have not reached each other.
 
     The first of these that exists is taken:
 
@@ -64,10 +68,10 @@ def choose_addresses(
        shared, only if it is in one of them
 
     The NAT address that Vagrant gives to every machine (10.0.2.15) is never taken, because all hosts have it.
-    From 3 on, only addresses of one family count: that of the swarm's nodes, else `_choose_new_fleet_family`.
+    From 3 on, only addresses of one family count: that of the swarm's nodes, else `_choose_family`.
     """
     nodes = {name: node for name, node in nodes.items() if node and not ip_address(node).is_loopback}
-    family = detect_swarm_family(nodes.values()) if nodes else _choose_new_fleet_family(hosts.values())
+    family = detect_swarm_family(nodes.values()) if nodes else _choose_family(hosts, members, failed)
     peers = [node for node in nodes.values() if is_ipv6(node) == is_ipv6(family)]
     owners = Counter(
         address
@@ -91,7 +95,7 @@ def choose_addresses(
         elif owners[reached_at] == 1 and (interface := interfaces.find_by_address(reached_at)):
             choice = _make_advertise(interface, reached_at, REASON_SSH)
         else:
-            choice = _infer_address(name, interfaces, owners, hosts, family)
+            choice = _infer_address(name, owners, hosts, family, failed)
             # The others reach this node at its router, so its own address need not be unique.
             if isinstance(choice, Refused) and name in nodes:
                 choice = _find_default_route_source(interfaces, family) or choice
@@ -113,15 +117,37 @@ def detect_swarm_family(nodes: Collection[str]) -> str:
     return IPV6 if 2 * sum(map(is_ipv6, nodes)) > len(nodes) else IPV4
 
 
-def _choose_new_fleet_family(hosts: Iterable[tuple[Host, Interfaces, str]]) -> str:
-    """Return `IPV6` if the inventory names an IPv6 address to advertise, or if the hosts have only IPv6; else
-    `IPV4`."""
-    families = set()
-    for host, interfaces, _ in hosts:
-        if is_ipv6(host.advertise or ""):
-            return IPV6
-        families |= {family for family in (IPV4, IPV6) if _list_usable_addresses(interfaces, family)}
-    return IPV6 if families == {IPV6} else IPV4
+def _choose_family(hosts: AddressCandidates, members: Collection[str], failed: Container[str]) -> str:
+    """Return `IPV6` if the inventory names an IPv6 address to advertise, and else the family of the addresses
+    that ``members`` use. A new fleet gets `IPV6` only if some host lacks IPv4 and all have IPv6."""
+    if any(is_ipv6(host.advertise or "") for host, _, _ in hosts.values()):
+        return IPV6
+    if known := [address for address in members if address and not ip_address(address).is_loopback]:
+        return detect_swarm_family(known)
+    families = {f for _, own, _ in hosts.values() for f in (IPV4, IPV6) if _list_usable_addresses(own, f)}
+    all_have_ipv6 = all(
+        any(host.advertise in (None, i.name) for _, i in _list_usable_addresses(interfaces, IPV6))
+        for host, interfaces, _ in hosts.values()
+    )
+    needs_ipv6 = all_have_ipv6 and any(_lacks_ipv4(name, hosts, failed) for name in hosts)
+    return IPV6 if families == {IPV6} or needs_ipv6 else IPV4
+
+
+def _lacks_ipv4(name: str, hosts: AddressCandidates, failed: Container[str]) -> bool:
+    """Return whether nothing suggests that a host reaches its peers by IPv4: neither ssh, nor a default
+    route, nor a subnet. Hetzner's servers without IPv4 still have an address, a /32 that leads nowhere."""
+    _, interfaces, reached_at = hosts[name]
+    if _find_default_route(interfaces) or (
+        not is_ipv6(reached_at) and interfaces.find_by_address(reached_at)
+    ):
+        return False
+    subnets = [
+        subnet
+        for subnet, address, _ in list_own_subnets(interfaces, IPV4)
+        if subnet.num_addresses > 1 and address not in failed
+    ]
+    peers = (_list_usable_addresses(other, IPV4) for key, (_, other, _) in hosts.items() if key != name)
+    return not (subnets and all(any(a.ip in subnet for a, _ in own for subnet in subnets) for own in peers))
 
 
 def _find_swarm_subnet_address(
@@ -178,7 +204,7 @@ def _resolve_advertise_setting(
 
 
 def _infer_address(
-    name: str, interfaces: Interfaces, owners: Counter[str], hosts: AddressCandidates, family: str
+    name: str, owners: Counter[str], hosts: AddressCandidates, family: str, failed: Container[str]
 ) -> Advertise | Refused:
     """Choose the address that the host ``name`` advertises: its only address in a subnet shared by all
     ``hosts``, or else the source address of its default route. Return a refusal if there is no clear
@@ -186,6 +212,7 @@ def _infer_address(
 
     ``owners`` counts the hosts that have each address; an address that several hosts have is never chosen.
     """
+    interfaces = hosts[name][1]
     if family == IPV6 and not _list_usable_addresses(interfaces, family):
         return Refused(
             "it has no IPv6 address, and the other hosts reach each other by IPv6",
@@ -201,6 +228,14 @@ def _infer_address(
         if owners[str(address.ip)] == 1
         and all(any(a.ip in address.network for a, _ in peer_data) for peer_data in peer_addresses)
     ]
+    if all(candidate.address in failed for candidate in fitting):
+        fitting = []
+    if family == IPV4 and _list_usable_addresses(interfaces, IPV6) and _lacks_ipv4(name, hosts, failed):
+        return Refused(
+            "it has no IPv4 route to the other hosts, and the fleet can't use IPv6",
+            host=name,
+            hint="give it a public IPv4 address, or put all hosts into one private network",
+        )
     if len(fitting) == 1:
         return fitting[0]
     default = _find_default_route_source(interfaces, family)
@@ -277,23 +312,20 @@ def choose_underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], 
     hosts = {host.name: facts.hosts[host.name] for host in fleet.hosts}
     if refusal := _refuse_unsupported_ipv6(facts):
         return {}, [refusal]
+    candidates, in_use = _list_candidates(facts), find_member_addresses(facts).values()
     if not fleet.tunnel:
         members = {
             n: h.advertised
             for n, h in hosts.items()
             if backend.traits.keeps_addresses and backend.is_member(h)
         }
-        chosen, refused = choose_addresses(
-            {n: (fleet.host(n), h.interfaces, h.reached_at) for n, h in hosts.items()}, members
-        )
-        return _prefer_private_addresses(facts, chosen), refused
-    underlay_interfaces = {name: _exclude_tunnel_interface(host.interfaces) for name, host in hosts.items()}
-    candidates = {
-        host.name: (host, underlay_interfaces[host.name], hosts[host.name].reached_at) for host in fleet.hosts
-    }
+        chosen, refused = choose_addresses(candidates, members, in_use, fleet.failed_addresses)
+        chosen = _prefer_private_addresses(facts, chosen, _choose_fleet_family(facts))
+        return chosen, [refusal for refusal in refused if refusal.host not in chosen]
+    underlay_interfaces = {name: interfaces for name, (_, interfaces, _) in candidates.items()}
     fixed = (h.name for h in fleet.hosts if backend.traits.keeps_addresses or not h.advertise)
     kept = {name: get_kept_address(hosts[name]) for name in fixed if name in fleet.tunnel.keeping}
-    chosen, refused = choose_addresses(candidates, kept)
+    chosen, refused = choose_addresses(candidates, kept, in_use, fleet.failed_addresses)
     # The others may reach a host at its router. It only has to know where its packets leave.
     unknown = (h.name for h in fleet.hosts if h.name not in chosen and not h.advertise)
     egress = {
@@ -302,50 +334,86 @@ def choose_underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], 
         if (route_source := _find_default_route_source(underlay_interfaces[name]))
     }
     found = chosen | egress
-    refused = [refusal for refusal in refused if refusal.host and refusal.host not in egress]
+    if rest := [h.name for h in fleet.hosts if h.name not in found and not h.advertise]:
+        shared = find_shared_private_addresses(underlay_interfaces, {}, IPV4, fleet.failed_addresses)
+        found |= {name: shared[name] for name in rest if name in shared}
+    refused = [refusal for refusal in refused if refusal.host and refusal.host not in found]
     return {name: found[name] for name in hosts if name in found}, refused
 
 
-def _prefer_private_addresses(facts: FleetFacts, chosen: Mapping[str, Advertise]) -> dict[str, Advertise]:
-    """Return the ``chosen`` addresses, with private ones in place of public ones where that is possible.
+def _list_candidates(facts: FleetFacts) -> AddressCandidates:
+    """Return the hosts with their interfaces outside the fleet's tunnel."""
+    hosts = [(host, facts.hosts[host.name]) for host in facts.fleet.hosts]
+    return {
+        host.name: (
+            host,
+            _exclude_tunnel_interface(found.interfaces) if facts.fleet.tunnel else found.interfaces,
+            found.reached_at,
+        )
+        for host, found in hosts
+    }
+
+
+def _choose_fleet_family(facts: FleetFacts) -> str:
+    members = find_member_addresses(facts).values()
+    return _choose_family(_list_candidates(facts), members, facts.fleet.failed_addresses)
+
+
+def _prefer_private_addresses(
+    facts: FleetFacts, chosen: Mapping[str, Advertise], family: str
+) -> dict[str, Advertise]:
+    """Return the ``chosen`` addresses, with private ones in place of public or missing ones where that is
+    possible.
 
     A member keeps its private address, and one with a public address rules the others' out. New hosts take a
     private subnet that all hosts share.
     """
-    public = next((a.address for a in chosen.values() if not is_private_address(a.address)), "")
-    if not public:
+    fleet = facts.fleet
+    interfaces = {name: facts.hosts[name].interfaces for name in fleet.names}
+    public = {name for name, a in chosen.items() if is_public_address(a.address, interfaces[name])}
+    missing = [host for host in fleet.hosts if host.name not in chosen]
+    if not (public or missing):
         return dict(chosen)
-    interfaces = {name: facts.hosts[name].interfaces for name in chosen}
     fixed = {name: a for name, a in chosen.items() if a.why in (REASON_IN_USE, REASON_INVENTORY)}
     for name, address in find_member_addresses(facts).items():
-        if name in chosen and name not in fixed and (interface := interfaces[name].find_by_address(address)):
-            keeps = is_private_address(address) and not is_private_address(chosen[name].address)
-            fixed[name] = _make_advertise(interface, address, REASON_IN_USE) if keeps else chosen[name]
-    if len(chosen) < max(2, len(facts.fleet.names)):
-        return {**chosen, **fixed}
-    addresses = {name: advertise.address for name, advertise in fixed.items()}
-    shared = find_shared_private_addresses(interfaces, addresses, public, facts.fleet.failed_addresses)
-    return {**chosen, **fixed, **shared}
+        if name in fixed or not (interface := interfaces[name].find_by_address(address)):
+            continue
+        if name in chosen and not (name in public and is_private_address(address)):
+            fixed[name] = chosen[name]
+        elif not fleet.host(name).advertise:
+            fixed[name] = _make_advertise(interface, address, REASON_IN_USE)
+    found = {**chosen, **fixed}
+    if not any(host.advertise for host in missing) and (missing or len(fleet.names) > 1):
+        # If only some hosts have no address, the subnet of the others comes first.
+        for staying in (fixed,) if public else (found, fixed):
+            addresses = {name: advertise.address for name, advertise in staying.items()}
+            if shared := find_shared_private_addresses(interfaces, addresses, family, fleet.failed_addresses):
+                found |= shared
+                break
+    return {name: found[name] for name in fleet.names if name in found}
 
 
 def _refuse_unsupported_ipv6(facts: FleetFacts) -> Refused | None:
     """Return a refusal if hosts advertise IPv6 addresses, or would, where only IPv4 works."""
-    fleet, supports_ipv6 = facts.fleet, backend_of(facts.fleet).traits.ipv6
-    if supports_ipv6 and not fleet.tunnel:
+    fleet, traits = facts.fleet, backend_of(facts.fleet).traits
+    if traits.ipv6 and not fleet.tunnel:
         return None
-    hosts = [(host, facts.hosts[host.name].interfaces, "") for host in fleet.hosts]
-    if supports_ipv6 and any(is_ipv6(facts.hosts[name].advertised) for name in fleet.names):
+    use_ipsec = (
+        "leave the tunnel out; the engines encrypt the overlay themselves with "
+        "`network: {options: {encrypted: ''}}` in the inventory, which is the default on public addresses"
+    )
+    if traits.encrypts_networks and any(is_ipv6(facts.hosts[name].advertised) for name in fleet.names):
         return Refused(
-            "the swarm knows its nodes by IPv6, and the encrypted tunnel supports only IPv4",
-            hint="leave the tunnel out; the engines encrypt the overlay themselves with "
-            "`network: {options: {encrypted: ''}}` in the inventory",
+            "the swarm knows its nodes by IPv6, and the encrypted tunnel supports only IPv4", hint=use_ipsec
         )
-    if _choose_new_fleet_family(hosts) == IPV4:
+    if _choose_fleet_family(facts) == IPV4:
         return None
     feature = "the encrypted tunnel" if fleet.tunnel else "an overlay with a cluster store"
+    use_swarm = "use `--backend swarm`, which encrypts public IPv6 with IPsec"
     return Refused(
         f"hosts would advertise IPv6 addresses, and {feature} needs IPv4",
-        hint="name IPv4 addresses with `advertise:` in the inventory, or use a swarm without a tunnel",
+        hint="give the hosts IPv4 addresses that reach each other, and name them with `advertise:` in the "
+        f"inventory; or {use_ipsec if traits.encrypts_networks else use_swarm}",
     )
 
 
@@ -356,8 +424,15 @@ def _exclude_tunnel_interface(interfaces: Interfaces) -> Interfaces:
 def _find_default_route_source(interfaces: Interfaces, family: str = IPV4) -> Advertise | None:
     """Return the source address of the default route, as the kernel chooses it. For IPv6 it is the first
     address of that route's interface."""
-    default = next((route for route in interfaces.routes if not route.destination.prefixlen), None)
+    default = _find_default_route(interfaces)
     interface = interfaces.named(default.interface) if default else None
+    if family == IPV6 and not (interface and interface.addresses6):
+        # The facts have only the routes of IPv4.
+        public = [
+            (a, i) for a, i in _list_usable_addresses(interfaces, IPV6) if not is_private_address(str(a.ip))
+        ]
+        if len({i.name for _, i in public}) == 1:
+            return _make_advertise(public[0][1], str(public[0][0].ip), REASON_DEFAULT_ROUTE)
     if (
         default is None
         or interface is None
@@ -370,6 +445,10 @@ def _find_default_route_source(interfaces: Interfaces, family: str = IPV4) -> Ad
         key=lambda a: (str(a.ip) != default.source, not (default.router and default.router in a.network)),
     )
     return _make_advertise(interface, str(source.ip), REASON_DEFAULT_ROUTE)
+
+
+def _find_default_route(interfaces: Interfaces) -> Route | None:
+    return next((route for route in interfaces.routes if not route.destination.prefixlen), None)
 
 
 def get_vxlan_port(facts: FleetFacts) -> int:

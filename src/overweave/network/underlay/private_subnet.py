@@ -8,10 +8,18 @@ from ipaddress import IPv4Network, IPv6Network, ip_address
 
 from overweave.core.ip import is_private_address
 from overweave.fleet.interface.advertise import Advertise
-from overweave.remote.facts.net.interfaces import Interfaces
+from overweave.remote.facts.net.interfaces import Interface, Interfaces
 
 REASON_PRIVATE_SUBNET = "in a private subnet of all hosts"
 Subnet = IPv4Network | IPv6Network
+DATA_CENTRE_SUBNET = IPv4Network("192.168.128.0/17")
+"""Akamai (Linode) puts the "private" addresses of all customers of a data centre into this one subnet."""
+
+
+def is_public_address(address: str, interfaces: Interfaces) -> bool:
+    """Return whether strangers may be on the path to an address of the host with these interfaces."""
+    subnets = (a.network for i in interfaces.all for a in i.addresses if str(a.ip) == address)
+    return not is_private_address(address) or DATA_CENTRE_SUBNET in subnets
 
 
 def find_shared_private_addresses(
@@ -20,7 +28,8 @@ def find_shared_private_addresses(
     """Return an address for each host that has no ``fixed`` one, from the smallest private subnet that all
     hosts are in; nothing if there is none. ``family`` is any address of the wanted family.
 
-    An address that has ``failed`` a test does not count, nor one that several hosts have.
+    An address that has ``failed`` a test does not count, nor one that several hosts have. A subnet with
+    strangers counts only if a host is ``fixed`` in it.
     """
     if not all(map(is_private_address, fixed.values())):
         return {}
@@ -29,7 +38,8 @@ def find_shared_private_addresses(
     by_subnet: dict[Subnet, dict[str, Advertise]] = {}
     for name, own in offers.items():
         for subnet, offer in own if name not in fixed else ():
-            if owners[offer.address] == 1 and offer.address not in failed:
+            is_safe = bool(fixed) or not is_public_address(offer.address, hosts[name])
+            if is_safe and owners[offer.address] == 1 and offer.address not in failed:
                 by_subnet.setdefault(subnet, {}).setdefault(name, offer)
     shared = (
         subnet
@@ -41,12 +51,17 @@ def find_shared_private_addresses(
 
 
 def _list_private_addresses(interfaces: Interfaces, family: str) -> Iterator[tuple[Subnet, Advertise]]:
-    """Yield each private address of a host, once with each subnet that it is in. Some clouds give a host a
+    """Yield each private address of a host, once with each private subnet that it is in."""
+    for subnet, address, interface in list_own_subnets(interfaces, family):
+        if is_private_address(address) and is_private_address(str(subnet.network_address)):
+            yield subnet, Advertise(interface.name, address, interface.mtu, address, REASON_PRIVATE_SUBNET)
+
+
+def list_own_subnets(interfaces: Interfaces, family: str) -> Iterator[tuple[Subnet, str, Interface]]:
+    """Yield each subnet that a host is in, with its address and interface there. Some clouds give a host a
     /32, and its subnet only as a route."""
     for interface in interfaces.all:
         routes = [r.destination for r in interfaces.routes if r.interface == interface.name]
         for own in () if interface.is_dockers else interface.list_family_addresses(family):
-            if is_private_address(address := str(own.ip)):
-                offer = Advertise(interface.name, address, interface.mtu, address, REASON_PRIVATE_SUBNET)
-                routed = (to for to in routes if own.ip in to and is_private_address(str(to.network_address)))
-                yield from ((subnet, offer) for subnet in (own.network, *routed))
+            for subnet in (own.network, *(to for to in routes if own.ip in to)):
+                yield subnet, str(own.ip), interface

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from overweave.core.ip import is_private_address
+from overweave.core.ip import is_ipv6, is_private_address
 from overweave.core.model import ENCRYPTED
 from overweave.fleet.interface.lookup import backend_of
 from overweave.fleet.networks import find_fleet_networks
@@ -12,31 +12,49 @@ from overweave.remote.facts.fleet import FleetFacts
 
 from .addresses import choose_underlay_addresses
 from .members import find_member_addresses
+from .private_subnet import is_public_address
 
 
-def select_public_addresses(addresses: Mapping[str, str]) -> dict[str, str]:
+def select_public_addresses(facts: FleetFacts, addresses: Mapping[str, str]) -> dict[str, str]:
     """Return those of the hosts' addresses that are public. A single host talks to nobody, and has none."""
     if len(addresses) < 2:
         return {}
     return {
-        name: address for name, address in addresses.items() if address and not is_private_address(address)
+        name: address
+        for name, address in addresses.items()
+        if address and is_public_address(address, facts.hosts[name].interfaces)
     }
 
 
 def find_public_addresses(facts: FleetFacts) -> dict[str, str]:
     """Return the public addresses over which the hosts would talk after a deployment without a tunnel."""
+    return select_public_addresses(facts, _list_future_addresses(facts))
+
+
+def is_on_public_ipv6(facts: FleetFacts) -> bool:
+    """Return whether a deployment would put the overlay on public IPv6, where only IPsec can protect it.
+
+    A single host counts too, because a network can't get IPsec later, when the second host joins.
+    """
+    if facts.fleet.tunnel or not backend_of(facts.fleet).traits.encrypts_networks:
+        return False
+    addresses = _list_future_addresses(facts).values()
+    return any(is_ipv6(address) and not is_private_address(address) for address in addresses)
+
+
+def _list_future_addresses(facts: FleetFacts) -> dict[str, str]:
     addresses = {name: chosen.address for name, chosen in choose_underlay_addresses(facts)[0].items()}
     if backend_of(facts.fleet).traits.keeps_addresses:
         # A node behind NAT may be known by its router's address.
         addresses |= {name: known for name, known in find_member_addresses(facts).items() if known}
-    return select_public_addresses(addresses)
+    return addresses
 
 
 def find_public_sides(facts: FleetFacts) -> dict[str, str]:
     """Return a public IPv4 address of each host that advertises a private one, if other hosts advertise
     public ones. The tunnel's packets from and to those may pass only there."""
     underlay = {name: chosen.address for name, chosen in choose_underlay_addresses(facts)[0].items()}
-    public, sides = select_public_addresses(underlay), {}
+    public, sides = select_public_addresses(facts, underlay), {}
     for host in (facts.hosts[name] for name in underlay if public and name not in public):
         own = (str(a.ip) for i in host.interfaces.all if not i.is_dockers for a in i.addresses)
         if candidates := [address for address in own if not is_private_address(address)]:
@@ -65,9 +83,10 @@ def inherits_ipsec(facts: FleetFacts, existing_options: Mapping[str, str] | None
     public network. ``existing_options`` are its own, if it exists: then it stays as it is."""
     if not any(ENCRYPTED in options for options in _list_main_options(facts)):
         return False
+    is_public = bool(find_public_addresses(facts)) or is_on_public_ipv6(facts)
     if existing_options is not None:
-        return ENCRYPTED in existing_options and bool(find_public_addresses(facts))
-    return not (facts.fleet.tunnel or is_tunnel_declined(facts)) and bool(find_public_addresses(facts))
+        return ENCRYPTED in existing_options and is_public
+    return not (facts.fleet.tunnel or is_tunnel_declined(facts)) and is_public
 
 
 def _list_main_options(facts: FleetFacts) -> list[Mapping[str, str]]:

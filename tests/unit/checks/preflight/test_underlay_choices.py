@@ -70,9 +70,15 @@ def test_advertise_address_prefers_subnet_shared_by_all_hosts_then_default_route
     assert choose_advertise_addresses(site.facts())[0]["host1"].address == "10.1.0.1"
     for number, box in enumerate(site.boxes.values(), 1):
         box.interfaces["eth2"] = [1500, f"10.2.0.{number}/24"]
-    assert len(choose_advertise_addresses(site.facts())[1]) == 2
+    assert [a.address for a in choose_advertise_addresses(site.facts())[0].values()] == [
+        "10.1.0.1",
+        "10.1.0.2",
+    ]
     site.boxes["host1"].routes = {"0.0.0.0/0": "eth2"}
-    assert choose_advertise_addresses(site.facts())[0]["host1"].address == "10.2.0.1"
+    assert [a.address for a in choose_advertise_addresses(site.facts())[0].values()] == [
+        "10.2.0.1",
+        "10.2.0.2",
+    ]
 
 
 @pytest.mark.parametrize(

@@ -177,11 +177,11 @@ def test_ambiguous_advertise_address_is_flagged_with_candidates():
     for number, name in enumerate(("host1", "host2"), 1):
         box = site.boxes[name]
         box.reached_at = "192.0.2.1"
-        box.interfaces = {"a": [1500, f"10.1.0.{number}/24"], "b": [1500, f"10.2.0.{number}/24"]}
+        box.interfaces = {"a": [1500, f"198.18.1.{number}/24"], "b": [1500, f"198.18.2.{number}/24"]}
     _, text = generate_inventory(site)
     flattened = " ".join(line.strip(" #") for line in text.splitlines())
     assert "# advertise: eth1         # TO BE DECIDED: it is not clear which address" in text
-    assert "candidates: 10.1.0.1 (a), 10.2.0.1 (b)" in flattened
+    assert "candidates: 198.18.1.1 (a), 198.18.2.1 (b)" in flattened
 
 
 def test_host_names_and_ssh_access_survive_round_trip():

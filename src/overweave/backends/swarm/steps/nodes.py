@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
-from overweave.core.model import MANAGER_PORT, MTU_OPTION
+from overweave.core.model import ENCRYPTED, MANAGER_PORT, MTU_OPTION
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Engine, call_ignoring_404
 from overweave.remote.facts.swarm import nodes as swarm
@@ -162,12 +162,16 @@ class ResizeIngress(SwarmChange):
 
     - ``host``: the only manager of a new swarm.
     - ``mtu``: the MTU of the underlying network between the hosts.
+    - ``encrypted``: whether it gets IPsec.
     """
 
     mtu: int
+    encrypted: bool = False
 
     def __str__(self) -> str:
-        return f"recreate the swarm's network for published ports, with MTU {self.mtu}"
+        return f"recreate the swarm's network for published ports, with MTU {self.mtu}" + (
+            " and IPsec" if self.encrypted else ""
+        )
 
     def run(self, context: StepContext) -> None:
         """Remove the swarm's ingress network, wait until it is gone, and create it again with the wanted
@@ -186,6 +190,6 @@ class ResizeIngress(SwarmChange):
             "Driver": "overlay",
             "Ingress": True,
             "IPAM": {"Driver": "default", "Config": []},
-            "Options": {MTU_OPTION: str(self.mtu)},
+            "Options": {MTU_OPTION: str(self.mtu)} | ({ENCRYPTED: ""} if self.encrypted else {}),
         }
         context.retry(lambda: engine.create_network(spec), also=("already present", "already exists"))

@@ -106,6 +106,7 @@ def test_recorded_swarm_node_list_parses_to_one_ready_manager_that_is_leader(ver
         leader=True,
         version=9,
         raft_address="10.77.77.77",
+        engine=CAPTURED[version]["nodes"][0]["Description"]["Engine"]["EngineVersion"],
     )
     assert node.spec == {"Labels": {}, "Role": "manager", "Availability": "active"}
     assert node.ready
