@@ -128,9 +128,9 @@ ON_EVERY_ENGINE = {
           docker info -f '{{.DriverStatus}}' | holds 'driver-type io.containerd.snapshotter.v1'
           ctr -a $(docker info -f '{{.Containerd.Address}}') -n moby content ls -q | holds $image
         else test -s image/$driver/imagedb/content/sha256/${image#*:}; fi""",
-    "remote/facts/docker/networks.py: the name of a container's namespace": """
-        key=$(docker inspect -f '{{.NetworkSettings.SandboxKey}}' server)
-        expect $key /var/run/docker/netns/$(printf %.12s $sandbox)""",
+    "DOCKER_NETNS_FOLDER": f"""
+        key=$(docker inspect -f '{{{{.NetworkSettings.SandboxKey}}}}' server)
+        expect $key {insides.DOCKER_NETNS_FOLDER}/$(printf %.12s $sandbox)""",
     "agent/check/proxies.py: the arguments of docker-proxy": """
         ps -o args= -C docker-proxy |
           holds ' -proto tcp -host-ip 0.0.0.0 -host-port 8080 -container-ip [0-9.]+ -container-port 80'""",

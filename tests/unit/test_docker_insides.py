@@ -34,11 +34,6 @@ EXCEPTIONS = {
     "agent/project/base/state.py",
     "agent/project/health/containers.py",
     "agent/project/images/store.py",
-    "network/units/boot_unit.py",
-    "remote/facts/docker/networks.py",
-    "remote/facts/net/inspect-namespaces.sh",
-    "remote/facts/net/overlay_namespaces.py",
-    "traffic/trace/ends.py",
 }
 
 

@@ -29,8 +29,9 @@ OVERLAY_BRIDGE = "br0"
 VXLAN_DEVICE_PATTERN = "vx-[0-9a-f]{6}-.+"
 
 # Files of namespaces, and the names that `docker network inspect` shows.
-INGRESS_NAMESPACE = "/var/run/docker/netns/ingress_sbox"
-BALANCER_NAMESPACE = "/var/run/docker/netns/lb_{:.9}"
+DOCKER_NETNS_FOLDER = "/var/run/docker/netns"
+INGRESS_NAMESPACE = DOCKER_NETNS_FOLDER + "/ingress_sbox"
+BALANCER_NAMESPACE = DOCKER_NETNS_FOLDER + "/lb_{:.9}"
 SANDBOX_SUFFIX = "-sbox"
 INGRESS_SANDBOX = f"ingress{SANDBOX_SUFFIX}"
 BALANCER_PREFIX = "lb-"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
+from overweave.agent.model.docker_insides import GOSSIP_PORT
 from overweave.core.findings import Finding, error
 from overweave.core.model import ENCRYPTED, ESP_EXPANSION, ESP_UNIT, MTU_OPTION, VXLAN_OVERHEAD, Fleet
 from overweave.fleet.interface.data_path import DataPath, Transport
@@ -17,7 +18,6 @@ from .overhead import compute_engine_overhead
 
 ENGINE_PROCESS_NAMES = frozenset({"dockerd", "dockerd-current", "docker"})
 GOSSIP_ISSUES = "moby#33416, moby#29979, swarmkit#1434"
-GOSSIP_PORT = 7946
 GOSSIP = tuple(
     RequiredPort(
         Port(protocol, GOSSIP_PORT),

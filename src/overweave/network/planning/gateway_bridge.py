@@ -15,6 +15,7 @@ from ipaddress import IPv4Network
 from itertools import islice
 from typing import Any
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.model import MTU_OPTION, Fleet
 from overweave.fleet.interface.lookup import backend_of
@@ -22,7 +23,6 @@ from overweave.network.engines.engine_defaults import get_engine_flag_values
 from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.network.underlay.free_subnets import AddressSpans, find_free_bridge_subnet, list_common_subnets
 from overweave.remote.facts.docker.engine import Engine
-from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.needed_subnets import NeededSubnet, deduplicate_subnets, list_docker_subnets

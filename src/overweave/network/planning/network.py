@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from overweave.agent.model.docker_insides import GATEWAY_BRIDGE
 from overweave.agent.model.labels import PROBE_LABEL
 from overweave.core.ip import IPV6_HEADER_EXTRA, is_ipv6
 from overweave.core.model import MTU_OPTION, VNIS_OPTION, WIREGUARD_OVERHEAD, Fleet
@@ -12,7 +13,6 @@ from overweave.fleet.interface.lookup import backend_of, find_data_path
 from overweave.network.engines.engine_defaults import get_default_option_keys, supports_default_options
 from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.docker.engine import IpamPool, NetworkFact
-from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import RemoveContainer, RemoveNetwork

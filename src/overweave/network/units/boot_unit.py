@@ -11,6 +11,7 @@ import json
 from collections.abc import Collection, Mapping
 from posixpath import basename
 
+from overweave.agent.model.docker_insides import DATA_ROOT
 from overweave.core.render import read_bundled_script, render_template
 from overweave.remote import undo
 from overweave.remote.agent import FIND_PYTHON, bundle_program
@@ -37,7 +38,6 @@ from overweave.remote.steps import RemoveUnit, Step
 
 from . import systemd_unit
 
-DEFAULT_ROOT = "/var/lib/docker"
 INSTALL_REASON = "it finishes what Docker gives up when it starts"
 RESTART_REASON = "it starts the containers that Docker gives up on"
 
@@ -96,7 +96,7 @@ def plan_boot_unit_install(
 def plan_swarm_boot_unit_install(host: HostFacts, own_address: str) -> list[Step]:
     """Plan the boot unit of a swarm's node, whose engine sees to the gossip itself."""
     root = host.engine.root if isinstance(host.engine, Engine) else ""
-    return plan_boot_unit_install(host.name, host.boot, own_address, {}, root or DEFAULT_ROOT)
+    return plan_boot_unit_install(host.name, host.boot, own_address, {}, root or DATA_ROOT)
 
 
 def plan_restart_unit_install(host: str, unit: BootUnit) -> list[Step]:

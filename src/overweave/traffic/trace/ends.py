@@ -7,6 +7,7 @@ from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface
 from posixpath import basename
 
+from overweave.agent.model.docker_insides import NETWORK_BRIDGE, OVERLAY_BRIDGE
 from overweave.core.frozen import frozen
 from overweave.remote.facts.docker.containers import ContainerEndpoint, ContainerFact
 from overweave.remote.facts.net.namespaces import Link, Namespace
@@ -102,15 +103,19 @@ def find_bridge(side: PathHost, network: TracedNetwork, endpoint: ContainerEndpo
                 or (not endpoint.gateway and any(_is_in_subnet(endpoint.address, a) for a in b.addresses))
             )
         )
-        return HostBridge(side, get_host_namespace(side), side.own, next(gateways, f"br-{network.id[:12]}"))
+        return HostBridge(
+            side, get_host_namespace(side), side.own, next(gateways, NETWORK_BRIDGE.format(network.id))
+        )
     namespace = side.overlay
     if namespace is None:
-        return HostBridge(side, NamespaceRef(side.host, f"overlay of {network.name}", "", 0), None, "br0")
+        return HostBridge(
+            side, NamespaceRef(side.host, f"overlay of {network.name}", "", 0), None, OVERLAY_BRIDGE
+        )
     space = NamespaceRef(side.host, f"overlay {basename(namespace.name)}", namespace.path, namespace.inode)
     bridges = [link for link in namespace.links if link.kind == "bridge"]
     of_subnet = (b for b in bridges if any(_is_in_subnet(endpoint.address, a) for a in b.addresses))
     bridge = next(of_subnet, None) or (bridges[0] if bridges else None)
-    return HostBridge(side, space, namespace, bridge.name if bridge else "br0")
+    return HostBridge(side, space, namespace, bridge.name if bridge else OVERLAY_BRIDGE)
 
 
 def format_namespace_command(space: NamespaceRef, command: str) -> str:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from tests.contract.fakes import FakeClock, FakeHost, FakeStore
 
+from overweave.agent.model.docker_insides import DOCKER_NETNS_FOLDER
 from overweave.core.errors import CommandFailed
 from overweave.core.model import Access, Host
 from overweave.core.parallel import CancelFlag
 from overweave.remote.apply.fleet_context import StepContext
-from overweave.remote.facts.net.overlay_namespaces import DOCKER_NETNS_FOLDER
 from overweave.remote.steps import FdbRepair, RemoveVxlan, RepairFdb
 
 NSENTER_STUB = """\

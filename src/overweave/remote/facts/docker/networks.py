@@ -11,8 +11,10 @@ import re
 import secrets
 from collections.abc import Callable, Mapping
 from dataclasses import field
+from posixpath import basename
 from typing import TypeVar
 
+from overweave.agent.model.docker_insides import BALANCER_NAMESPACE, INGRESS_NAMESPACE
 from overweave.core.command import CommandResult, query_script
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
@@ -28,14 +30,12 @@ from .engine import NetworkFact, parse_network
 
 T = TypeVar("T")
 
-SANDBOX_NETNS_GLOBS = ("[0-9a-f]" * 12, "lb_*", "ingress_sbox")
+SANDBOX_NETNS_GLOBS = ("[0-9a-f]" * 12, basename(BALANCER_NAMESPACE.format("*")), basename(INGRESS_NAMESPACE))
 """The namespaces of containers, and those that an engine in a swarm has for itself."""
 LIST_TIMEOUT_SECONDS = 10
 """The longest that an engine may take to list its networks. Without an answer from its key-value store,
 Docker 20.10 can take more than 60 s (measured), and then the user is in a hurry."""
 ENGINE_STOPPED_MESSAGE = "its engine does not run: `systemctl status docker` there says why"
-GATEWAY_BRIDGE = "docker_gwbridge"
-"""The bridge through which containers of an overlay leave their host. Its options are always the same."""
 NO_SANDBOX_PREFIX = "ep-"
 """The key of an endpoint begins with this if no sandbox of this host has it (libnetwork's
 ``buildDetailedNetworkResources``). On a network across many hosts, that is true of most."""

@@ -2,8 +2,8 @@
 # "" is the host's own namespace, a word that begins with / is a path or a pattern of paths, as in /proc/1234/ns/net,
 # and overlay:[ID] means those of overlays. Prints five parts for each that is there, each with the mark after it: name,
 # inode and an overlay's network; links with their addresses; neighbours; FDB entries; routes. The last three are empty
-# with "links". overlay-namespaces.sh stands before this.
-mark=$1 parts=$2 folder=/var/run/docker/netns
+# with "links". overlay-namespaces.sh stands before this, and $folder is Docker's.
+mark=$1 parts=$2 folder=${folder:?}
 shift 2
 commands='ip -json -d -s address; printf "\n%s\n" "$0"; ip -json neigh; printf "\n%s\n" "$0"
   bridge -json fdb show; printf "\n%s\n" "$0"; ip -json route; printf "\n%s\n" "$0"'
@@ -18,7 +18,7 @@ for wanted; do
     '') name host /proc/self/ns/net && sh -c "$commands" "$mark" ;;
     overlay:*)
       find_overlay_namespaces "${wanted#*:}" | while read -r path network; do
-        enter "${path#/run/docker/netns/}" "$path" "of $network" < /dev/null
+        enter "${path#"${folder#/var}"/}" "$path" "of $network" < /dev/null
       done ;;
     /*) for path in $wanted; do enter "$path" "$path"; done ;;
     *) for path in "$folder"/$wanted; do enter "${path##*/}" "$path"; done ;;

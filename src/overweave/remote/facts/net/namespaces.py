@@ -11,6 +11,7 @@ from functools import cached_property
 from ipaddress import IPv4Address
 from typing import Any
 
+from overweave.agent.model.docker_insides import DOCKER_NETNS_FOLDER
 from overweave.core.command import CommandResult, Query, query_script
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
@@ -18,7 +19,7 @@ from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.printable import to_safe_line
 from overweave.core.render import read_bundled_script
 
-from .overlay_namespaces import DOCKER_NETNS_FOLDER, FIND_OVERLAYS_SCRIPT, OverlayMount
+from .overlay_namespaces import FIND_OVERLAYS_SCRIPT, OverlayMount
 
 HOST_NAMESPACE = "host"
 """The name of the host's own namespace."""
@@ -222,7 +223,8 @@ def build_namespace_query(*patterns: str, links_only: bool = False) -> Namespace
     """
     mark = secrets.token_hex(16)
     parts = "links" if links_only else "all"
-    script = FIND_OVERLAYS_SCRIPT + read_bundled_script("remote/facts/net/inspect-namespaces.sh")
+    script = f"{FIND_OVERLAYS_SCRIPT}folder={DOCKER_NETNS_FOLDER}\n"
+    script += read_bundled_script("remote/facts/net/inspect-namespaces.sh")
     return NamespaceQuery(query_script(script, mark, parts, *patterns), mark)
 
 

@@ -14,8 +14,6 @@ from overweave.remote.facts.base.question import define_question
 
 FIND_OVERLAYS_SCRIPT = read_bundled_script("remote/overlay-namespaces.sh")
 """Defines the shell functions that find them. It stands before each script that needs one."""
-DOCKER_NETNS_FOLDER = "/var/run/docker/netns"
-"""Docker's folder of namespaces. Reports name those in it by the rest of their path."""
 
 
 @frozen

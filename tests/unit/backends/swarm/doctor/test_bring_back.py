@@ -8,8 +8,8 @@ from tests.unit.checks.doctor.overlay import make_link
 from tests.unit.checks.doctor.swarmed import DEVICE, SWARM_NAMESPACE, VNI, SwarmOverlay
 from tests.unit.sessions import FakeSessionFleet
 
+from overweave.agent.model.docker_insides import DOCKER_NETNS_FOLDER
 from overweave.backends.swarm.doctor.bring_back import plan_stray_rejoin
-from overweave.remote.facts.net.overlay_namespaces import DOCKER_NETNS_FOLDER
 from overweave.remote.steps import JoinSwarm, RemoveVxlan
 
 LEFTOVER_VXLAN = make_link("vx-001001-aaaaa", "vxlan", vni=VNI, port=4789)
