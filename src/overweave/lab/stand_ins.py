@@ -248,12 +248,12 @@ def ensure_profile_layers(
     needed = [FRESH_LAYER] if "fresh" in host_profiles else []
     if programs:
         needed.append(engine_folders.make_layer(programs, fresh="fresh" in host_profiles))
-    for system, programs, settings in (
+    for system, packages, settings in (
         ("ubuntu", UBUNTU_PROGRAMS, UBUNTU_LAYER),
         ("rhel", RHEL_PROGRAMS, RHEL_LAYER),
     ):
         if system in host_profiles:
-            needed = [programs, _make_rsync_layer(system, progress), *needed, settings]
+            needed = [packages, _make_rsync_layer(system, progress), *needed, settings]
     return layers.ensure_layers(image.ensure_engine_image(PROFILE_ENGINE, progress).rootfs, needed, progress)
 
 
