@@ -187,11 +187,11 @@ class ProjectFiles:
         for file in self.files:
             document = yaml.load(self._read(file), ComposeLoader)
             document = _apply_tags(model, map_texts(document, lambda t: interpolate(t, self.variables)))
-            if unknown := [k for k in document.keys() - {"name", "services", *RESOURCES} if k[:2] != "x-"]:
-                raise NotImplementedError(unknown)
             bodies = (document.get("services") or {}).items()
             document["services"] = {name: _expand_service(body, self.folder) for name, body in bodies}
             model = _merge(model, document)
+        if unknown := [k for k in model.keys() - {"name", "services", *RESOURCES} if k[:2] != "x-"]:
+            raise NotImplementedError(unknown)
         project = self.name or model.get("name") or os.path.basename(self.folder)
         profiles = {*self.variables.get("COMPOSE_PROFILES", "").split(",")}
         services = {

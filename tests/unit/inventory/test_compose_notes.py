@@ -77,3 +77,16 @@ def test_service_that_needs_its_host_on_a_network_is_named(tmp_path, service, st
     files = {MAIN: f"{FIXED}  app: {{image: x, {service}}}", "settings": "DB=172.28.0.5\n"}
     notes = read_project(write_files(tmp_path, files), ["a"]).notes
     assert [note.startswith(f"service app {start}") for note in notes] == [True] * bool(start)
+
+
+def test_keys_of_compose_5_8_are_known_and_a_hooks_own_resources_get_a_note(tmp_path):
+    text = """\
+services:
+  app:
+    image: x
+    umask: 027
+    networks: {default: {use_service_name_alias: false}}
+    pre_start: [{command: a, cap_add: [CHOWN], entrypoint: b}, {command: c, volumes: ["./seed:/seed"]}]
+"""
+    (note,) = read_bundle(write_files(tmp_path, {MAIN: text}), ["a"]).notes
+    assert note.startswith("a `pre_start` hook of app has its own `volumes`")

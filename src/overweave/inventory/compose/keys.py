@@ -15,6 +15,18 @@ _HOOK = "command environment privileged user working_dir"
 _ATTACHMENT = "gid mode source target uid"
 _UPDATE = "delay failure_action max_failure_ratio monitor order parallelism"
 _SOURCE = "environment external file labels name template_driver"
+_SERVICE = """
+    annotations attach blkio_config build cap_add cap_drop cgroup cgroup_parent command configs container_name
+    cpu_count cpu_percent cpu_period cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpus cpuset
+    credential_spec depends_on deploy develop device_cgroup_rules devices dns dns_opt dns_search domainname
+    entrypoint env_file environment expose extends external_links extra_hosts gpus group_add healthcheck
+    hostname image init ipc isolation label_file labels links logging mac_address mem_limit mem_reservation
+    mem_swappiness memswap_limit models network_mode networks oom_kill_disable oom_score_adj pid pids_limit
+    platform ports post_start pre_start pre_stop privileged profiles provider pull_policy pull_refresh_after
+    read_only restart runtime scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal
+    storage_opt sysctls tmpfs tty ulimits umask use_api_socket user userns_mode uts volumes volumes_from
+    working_dir
+"""
 _SERVICE_PARTS = {
     "build": """
         additional_contexts args cache_from cache_to context dockerfile dockerfile_inline entitlements
@@ -34,10 +46,10 @@ _SERVICE_PARTS = {
     "healthcheck": "disable interval retries start_interval start_period test timeout",
     "networks.*": """
         aliases driver_opts gw_priority interface_name ipv4_address ipv6_address link_local_ips mac_address
-        priority
+        priority use_service_name_alias
     """,
     "ports": "app_protocol host_ip mode name protocol published target",
-    "pre_start": f"{_HOOK} image per_replica",
+    "pre_start": f"{_SERVICE} per_replica",
     "pre_stop": _HOOK,
     "secrets": _ATTACHMENT,
     "volumes": "bind consistency image read_only source target tmpfs type volume",
@@ -45,19 +57,8 @@ _SERVICE_PARTS = {
     "volumes.volume": "labels nocopy subpath",
 }
 KEYS = {
-    TOP: "configs include models name networks secrets services version volumes",
-    SERVICE: """
-        annotations attach blkio_config build cap_add cap_drop cgroup cgroup_parent command configs
-        container_name cpu_count cpu_percent cpu_period cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpus
-        cpuset credential_spec depends_on deploy develop device_cgroup_rules devices dns dns_opt dns_search
-        domainname entrypoint env_file environment expose extends external_links extra_hosts gpus group_add
-        healthcheck hostname image init ipc isolation label_file labels links logging mac_address mem_limit
-        mem_reservation mem_swappiness memswap_limit models network_mode networks oom_kill_disable
-        oom_score_adj pid pids_limit platform ports post_start pre_start pre_stop privileged profiles provider
-        pull_policy pull_refresh_after read_only restart runtime scale secrets security_opt shm_size
-        stdin_open stop_grace_period stop_signal storage_opt sysctls tmpfs tty ulimits use_api_socket user
-        userns_mode uts volumes volumes_from working_dir
-    """,
+    TOP: "configs include jobs models name networks secrets services version volumes",
+    SERVICE: _SERVICE,
     **{f"{SERVICE}.{path}": keys for path, keys in _SERVICE_PARTS.items()},
     NETWORK: "attachable driver driver_opts enable_ipv4 enable_ipv6 external internal ipam labels name",
     "networks.*.external": "name",

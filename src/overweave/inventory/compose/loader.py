@@ -43,6 +43,7 @@ from .variables import (
 
 MAX_FILES, MAX_DEPTH = 1000, 50
 """How many files a project may load, and how deeply `include` and `extends` may nest."""
+WORKLOADS = ("services", "jobs")
 SECTIONS = ("networks", "volumes", "secrets", "configs")
 
 
@@ -84,18 +85,28 @@ class ProjectLoader:
         self, files: Sequence[Path], name: str, variables: Variables, profiles: Sequence[str]
     ) -> dict[str, Any]:
         """Return the project's name and sections. ``services`` has the active ones, and ``inactive`` the
-        others. Raises `ComposeError`."""
+        others. ``jobs`` has all, and ``scheduled`` names the active ones with a schedule. Raises
+        `ComposeError`."""
         name = name or self.derive_name(files, variables)
         model = self._load_files(files, files[0].parent, {**variables, "COMPOSE_PROJECT_NAME": name}, 0)
         active = {
             word.strip()
             for word in profiles or (get_variable(variables, "COMPOSE_PROFILES") or "").split(",")
         }
+
+        def is_active(key: str, body: dict[str, Any]) -> bool:
+            require_resolved(body.get("profiles"))
+            needed = set(map(str, require_list(body.get("profiles"), f"{files[0]}: {key}: profiles")))
+            return not needed or "*" in active or bool(needed & active)
+
+        model["scheduled"] = [
+            key
+            for key, job in model.get("jobs", {}).items()
+            if index_settings(job.get("triggers")).get("schedule") and is_active(key, job)
+        ]
         services = {}
         for key, service in model.get("services", {}).items():
-            require_resolved(service.get("profiles"))
-            needed = set(map(str, require_list(service.get("profiles"), f"{files[0]}: {key}: profiles")))
-            if not needed or "*" in active or needed & active:
+            if is_active(key, service):
                 has_choice = any(service.get(choice) for choice in ("networks", "network_mode", "provider"))
                 services[key] = service if has_choice else service | {"networks": {"default": None}}
         networks = {"default": {}} | model.get("networks", {})
@@ -139,17 +150,14 @@ class ProjectLoader:
             document = self._read(path)
             # Compose also replaces the variables in what we don't use.
             unused = [
-                value for key, value in document.items() if key not in ("services", "include", *SECTIONS)
+                value for key, value in document.items() if key not in ("include", *WORKLOADS, *SECTIONS)
             ]
             interpolate_values(unused, variables, self._used, strict=False)
             for entry in interpolate_values(
                 require_list(document.get("include"), f"{path}: include"), variables, self._used
             ):
                 model = merge_values(model, self._load_included(entry, folder, variables, depth))
-            services = {
-                name: self._load_service(path, name, folder, variables, 0)
-                for name in require_mapping(document.get("services"), f"{path}: services")
-            }
+            workloads = {key: self._load_workloads(path, key, folder, variables) for key in WORKLOADS}
             sections = {
                 key: _normalize_section(
                     interpolate_values(
@@ -160,7 +168,7 @@ class ProjectLoader:
                 )
                 for key in SECTIONS
             }
-            model = merge_values(model, {"services": services, **sections})
+            model = merge_values(model, workloads | sections)
         return model
 
     def _load_included(self, entry: Any, folder: Path, variables: Variables, depth: int) -> dict[str, Any]:
@@ -179,12 +187,18 @@ class ProjectLoader:
         self._outer_env_files = outer
         return model
 
-    def _load_service(self, path: Path, name: str, folder: Path, variables: Variables, depth: int) -> Any:
-        """Return a service of a file, merged into the one that it extends."""
-        what, services = (
-            f"{path}: service {name}",
-            require_mapping(self._read(path).get("services"), str(path)),
-        )
+    def _load_workloads(self, path: Path, section: str, folder: Path, variables: Variables) -> Any:
+        """Return the services or the jobs of a file."""
+        if (written := self._read(path).get(section)) == Replacement(None) and section == "jobs":
+            return written
+        names = require_mapping(written, f"{path}: {section}")
+        return {name: self._load_service(path, section, name, folder, variables, 0) for name in names}
+
+    def _load_service(
+        self, path: Path, section: str, name: str, folder: Path, variables: Variables, depth: int
+    ) -> Any:
+        """Return a service or a job of a file, merged into the one that it extends."""
+        what, services = f"{path}: service {name}", require_mapping(self._read(path).get(section), str(path))
         if name not in services or depth > MAX_DEPTH:
             raise ComposeError(f"{get_location(name, path)}: service {name} is missing, or extends itself")
         if (written := services[name]) == Replacement(None):
@@ -205,7 +219,7 @@ class ProjectLoader:
                 path, folder = other, other.parent
             if not isinstance(base_name := extends.get("service"), str):
                 raise ComposeError(f"{what}: `extends:` names no `service:`")
-            base = self._load_service(path, base_name, folder, variables, depth + 1)
+            base = self._load_service(path, section, base_name, folder, variables, depth + 1)
             service = merge_values(merge_values(None, base), service)
         return Replacement(service) if isinstance(written, Replacement) else service
 

@@ -40,9 +40,10 @@ SHIPPING_KEYS = (
     "pre_start",
     "ports",
     "devices",
-    *("deploy", "healthcheck", "pre_stop", "mac_address", "gpus", "tmpfs"),
+    *("deploy", "healthcheck", "pre_stop", "mac_address", "gpus", "tmpfs", "triggers"),
 )
-"""The keys that decide which images, files and ports a host needs, and how a service is updated."""
+"""The keys that decide which images, files and ports a host needs, how a service is updated, and when a
+job runs."""
 RELATIVE_MARK = "/./"
 """Precedes the value of $PWD, so that a path which begins with it still counts as relative."""
 NO_PLACE = "the project"

@@ -250,6 +250,7 @@ class Bundle:
     - ``resources``: the keys of each section such as `volumes:`.
     - ``builds``: by each name of their images, with the bases first.
     - ``storage``: by the keys of `ProjectRecord.data`.
+    - ``has_jobs_section``: the files have `jobs:`, which no host may see.
     - ``fleet_socket``: the services that get it; None if the hosts' record decides.
     - ``socket_option``: those that --fleet-socket adds; an empty list takes it from all.
     - ``visits``: what the inventory says of them; None if the hosts' record decides.
@@ -276,6 +277,7 @@ class Bundle:
     builds: Mapping[str, Build]
     storage: Mapping[str, Storage]
     notes: list[str]
+    has_jobs_section: bool = False
     fleet_socket: tuple[str, ...] | None = None
     socket_option: list[str] | None = None
     visits: WantedVisits | None = None

@@ -38,6 +38,7 @@ from .local_files import (
 )
 from .model import ADOPTED_FILE, ENV_FILE, Bundle
 from .mounts import MountReader, list_mounts, resolve_inner_links
+from .omissions import describe_omissions, refuse_schedules
 from .selection import add_dependencies, find_named
 from .services import ATTACHMENTS, ServiceReader, list_seccomp_profiles
 from .variable_uses import find_common_variables, find_resource_variables
@@ -90,6 +91,8 @@ class _BundleReader:
             self._model, self._loader = resolve_whole_project(
                 self._found, source.project, self._variables.values
             )
+        if not reading.saved:
+            refuse_schedules(self._model)
         resolve_inner_links(self._model, self._folder)
         self._variables.of_resources = find_resource_variables(self._loader.documents.values())
         self._summary = summarize_project(self._model, self._found, self._loader, hosts)
@@ -179,7 +182,9 @@ class _BundleReader:
                 *mounts.notes,
                 *build_reader.notes,
                 *self._warn_of_unset_variables(),
+                *describe_omissions(self._model),
             ],
+            has_jobs_section=bool(self._model.get("jobs")),
             visits=self._visits,
             withheld=self._withheld - {ENV_FILE},
             missing_env_files=[relate_path(path, self._folder) for path in self._loader.missing_env_files],

@@ -44,7 +44,8 @@ _RESOURCES = {
     "configs": {"content": TEXT},
     "volumes": {"labels": TEXT, "driver_opts": {ANY_KEY: TEXT, "type": None, "device": None}},
 }
-_DOCUMENT = {section: {ANY_KEY: rule} for section, rule in {"services": _SERVICE, **_RESOURCES}.items()}
+_SECTIONS = {"services": _SERVICE, "jobs": _SERVICE, **_RESOURCES}
+_DOCUMENT = {section: {ANY_KEY: rule} for section, rule in _SECTIONS.items()}
 Resource = tuple[str, str]
 """A section such as `volumes:`, and a key in it."""
 

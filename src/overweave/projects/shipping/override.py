@@ -93,7 +93,9 @@ def render_override(bundle: Bundle, changes: dict[str, list[str]], held: Mapping
             lines.append(f"  {json.dumps(name)}: !reset null")
         else:
             lines += (f"  {json.dumps(name)}:{'' if own else ' {}'}", *(f"    {line}" for line in own))
-    return "services:\n" + "".join(f"{line}\n" for line in lines)
+    # Each host would schedule them, or refuse one that depends on another host's service.
+    jobs = ["jobs: !reset null"] * bundle.has_jobs_section
+    return "".join(f"{line}\n" for line in (*jobs, "services:", *lines))
 
 
 def _render_resolved(key: str, value: object) -> str:
