@@ -14,10 +14,10 @@ from tests.kernel.project_fleet.networks import Overlay, Routed
 from tests.lab.marks import CURRENT, CURRENT_ID
 
 from overweave.agent.model.comparison import compare_container
+from overweave.agent.model.compose_insides import RECREATION
 from overweave.agent.model.releases import make_release_tag
 from overweave.agent.model.shapes import read_container, read_definition
 from overweave.agent.project.base.state import get_label, get_name
-from overweave.agent.project.services.starts import RECREATION
 from overweave.lab.waiting import wait_for
 
 FOLDER = "/srv/pact"

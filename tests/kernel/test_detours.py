@@ -20,6 +20,7 @@ from overweave.agent.linux.translations import (
     write_translations,
 )
 from overweave.agent.model.addresses import locate_book
+from overweave.agent.model.compose_insides import COMPOSE_PREFIX
 from overweave.agent.model.monitor_config import MonitorConfig
 from overweave.agent.model.placement import STATE_FOLDER
 from overweave.agent.model.probe_messages import ProbeSettings
@@ -27,13 +28,16 @@ from overweave.agent.model.record_format import locate_record, make_empty_record
 from overweave.agent.model.record_json import encode_json_word
 from overweave.agent.model.records import Host
 from overweave.agent.probe.sender import Probe, send_probes
-from overweave.agent.project.base.state import LABEL
 from overweave.lab.waiting import wait_for
 from overweave.remote.agent import bundle_program
 
 pytestmark = pytest.mark.kernel
 HOSTS = tuple(Host(member.name, member.address, 22, member.address) for member in MEMBERS)
-WEB = {f"{LABEL}project": "shop", f"{LABEL}service": "web", f"{LABEL}oneoff": "False"}
+WEB = {
+    f"{COMPOSE_PREFIX}project": "shop",
+    f"{COMPOSE_PREFIX}service": "web",
+    f"{COMPOSE_PREFIX}oneoff": "False",
+}
 PEER_PORT = 9790
 CLIENT_TO_WEB = [
     {"to": {"name": f"web-{n}"}, "allow": [{"from": {"name": "client"}, "ports": ["tcp/80"]}]} for n in (1, 2)
@@ -106,7 +110,9 @@ class Shop:
 
 def test_clients_leave_a_sick_replica_and_return_when_it_is_well(fleet):
     shop = Shop(fleet)
-    app, listed = (fleet.host1.run(n, WEB | {f"{LABEL}service": n}, program=n) for n in ("app", "listed"))
+    app, listed = (
+        fleet.host1.run(n, WEB | {f"{COMPOSE_PREFIX}service": n}, program=n) for n in ("app", "listed")
+    )
     shop.start_monitors(detour_clients=["listed"]).set_health("unhealthy")
     shop.await_far_addresses_at(shop.near)
     with shop.client.entered():

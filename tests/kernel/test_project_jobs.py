@@ -4,9 +4,12 @@ import json
 from dataclasses import replace
 
 import pytest
+from tests.kernel.project_fleet import tool
+from tests.kernel.test_project_daily import survey
 from tests.kernel.test_project_data import Shop
 
 from overweave.inventory.compose.text import ComposeError
+from overweave.projects.daily.down import plan_down
 
 pytestmark = pytest.mark.kernel
 NIGHTLY = {"image": "app", "triggers": {"schedule": [{"cron": "0 3 * * *"}]}}
@@ -61,5 +64,8 @@ def test_run_of_a_job_is_no_orphan_and_goes_down(shop):
     shop.a.engine.containers.append(run := replace(app, id="f" * 64, service="backup", config=config))
     assert not shop.type("up").plan
     assert run in shop.a.engine.containers
-    shop.type("down")
-    assert run not in shop.a.engine.containers
+    _, project, states = survey(shop, [])
+    assert [container.service for container in states["a"].one_offs] == ["backup"]
+    stages = plan_down(project, states, volumes=False)
+    tool.run_steps(shop.hosts, [step for stage in stages for step in stage.steps])
+    assert not shop.a.engine.containers

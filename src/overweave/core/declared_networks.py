@@ -17,8 +17,6 @@ COMPOSE_LABEL = "io.overweave.compose"
 """Names the Compose project for which Overweave created a network. It stays until it is removed by name."""
 EXTERNAL_LABEL = "io.overweave.external"
 """Marks a network that `apply-networks --external` created. It stays until it is removed by name."""
-COMPOSE_KEY_LABEL = "com.docker.compose.network"
-"""Has a network's name in its Compose file."""
 STACK_LABEL = "com.docker.stack.namespace"
 """With this label, `docker stack deploy` uses a project's network, instead of failing to create it."""
 PREDEFINED_NETWORKS = ("bridge", "host", "none", GATEWAY_BRIDGE, "ingress")

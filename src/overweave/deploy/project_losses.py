@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from shlex import quote
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL
 from overweave.agent.model.placement import ROOT, Placement
-from overweave.agent.model.policy import PROJECT_LABEL
 from overweave.core.errors import Refused
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import join_first_items

@@ -18,6 +18,7 @@ from pydantic import (
 )
 
 from overweave.agent.model import policy
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.policy import Allow, Ports, Rule, make_label_term, make_name_term
 from overweave.core.errors import InventoryError
 from overweave.core.printable import to_safe_line
@@ -211,7 +212,7 @@ def _build_rule(key_path: str, given: GivenRule, hosts: Collection[str], budget:
 def _build_selector(given: GivenSelector) -> tuple[str, ...]:
     """Return the label and name conditions that a container must all meet to be selected. Without any, every
     container is selected."""
-    compose = {policy.PROJECT_LABEL: given.project, policy.SERVICE_LABEL: given.service}
+    compose = {PROJECT_LABEL: given.project, SERVICE_LABEL: given.service}
     labels = (*(given.label or ()), *(f"{key}={value}" for key, value in compose.items() if value))
     terms = (*map(make_label_term, labels), *([make_name_term(given.name)] if given.name else []))
     return tuple(sorted({*terms})) or (policy.EVERY_CONTAINER,)

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from tests.golden.site import Site, inventory_of
 
-from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.record_format import make_empty_record
 from overweave.deploy.project_losses import has_services
 from overweave.network.planning.abandoned import plan_readmission

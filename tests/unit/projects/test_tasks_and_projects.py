@@ -6,8 +6,8 @@ import pytest
 from tests.golden.sessions import open_session
 from tests.unit.operations import sites
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL
 from overweave.agent.model.placement import DataPlace
-from overweave.agent.model.policy import PROJECT_LABEL
 from overweave.agent.model.record_format import FORMAT_VERSION, make_empty_record
 from overweave.core.command import CommandResult
 from overweave.core.errors import OverweaveError, Refused

@@ -7,6 +7,7 @@ import time
 from collections import deque
 from typing import Any, NamedTuple
 
+from overweave.agent.model.compose_insides import is_one_off
 from overweave.agent.model.shared_containers import (
     DROP,
     HOST_LABEL,
@@ -16,7 +17,6 @@ from overweave.agent.model.shared_containers import (
     WHOLE,
     SharedContainer,
     identify_service,
-    is_one_off,
     spans_hosts,
 )
 

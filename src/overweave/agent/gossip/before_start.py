@@ -9,15 +9,10 @@ from __future__ import annotations
 
 import time
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.docker_insides import CONTAINER_FILE
 
-from .old_copies import (
-    PROJECT_LABEL,
-    SERVICE_LABEL,
-    has_left_by_record,
-    has_successor,
-    list_containers_elsewhere,
-)
+from .old_copies import has_left_by_record, has_successor, list_containers_elsewhere
 from .pinned_addresses import (
     BOOK_FOLDER,
     Attempts,

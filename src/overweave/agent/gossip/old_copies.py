@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL, make_replica_pattern
 from overweave.agent.model.pins import ANCHOR_LABEL, list_endpoints
 
 from .pinned_addresses import call_engine, get_labels, read_json
@@ -18,7 +19,6 @@ if TYPE_CHECKING:
 
     NamesByHost = dict[str, list[str]]
 
-PROJECT_LABEL, SERVICE_LABEL = "com.docker.compose.project", "com.docker.compose.service"
 ROUTED_CONFIG, ROUTED_RUN_FOLDER = "/var/lib/overweave/routed/config.json", "/run/overweave-routed"
 
 
@@ -37,7 +37,7 @@ def has_successor(record: Any, container: Any, others: NamesByHost) -> bool:
     labels, placement = get_labels(container), record["placement"]
     project, service = labels[PROJECT_LABEL], labels[SERVICE_LABEL]
     own_name = re.escape(container["Name"].lstrip("/"))
-    pattern = re.compile(rf"{own_name}|{re.escape(project)}[-_]{re.escape(service)}[-_]\d+", re.IGNORECASE)
+    pattern = re.compile(f"{own_name}|{make_replica_pattern(project, service)}", re.IGNORECASE)
     expected = {*placement["services"][service], *placement.get("abandoned", {}).get(service, ())}
     found = [host for host, names in others.items() if any(map(pattern.fullmatch, names))]
     return len(found) > len(expected - {record["host"]})

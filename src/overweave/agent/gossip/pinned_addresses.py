@@ -20,6 +20,7 @@ import os
 import re
 import socket
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL
 from overweave.agent.model.docker_insides import CONTAINER_FILE
 from overweave.agent.model.pins import ANCHOR_LABEL, HOLD_LABEL, get_asked_address, is_our_pin, list_endpoints
 
@@ -217,7 +218,7 @@ def release_addresses(path: str, container: Any, attempts: Attempts) -> int:
     # In a swarm, no anchor has a fixed address.
     free = [*read_json(path).get(container_id, ()), *attempts.freed, get_labels(container).get(ANCHOR_LABEL)]
     labels = get_labels(container)
-    book = read_json(f"{BOOK_FOLDER}/{labels.get('com.docker.compose.project')}.addresses")
+    book = read_json(f"{BOOK_FOLDER}/{labels.get(PROJECT_LABEL)}.addresses")
     for network, endpoint in list_endpoints(container).items():
         if not ((address := get_asked_address(endpoint)) and has_failed(container)):
             continue

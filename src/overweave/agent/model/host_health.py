@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .comparison import Difference
+from .compose_insides import name_first_replica
 from .visits import Visit
 from .vitals import Vitals
 
@@ -60,7 +61,7 @@ class Ailment(NamedTuple):
     @property
     def alias(self) -> str:
         """The name by which `check: accept:` knows the service, whatever its containers' numbers are."""
-        return f"{self.project}-{self.service}-1" if self.service else self.project
+        return name_first_replica(self.project, self.service) if self.service else self.project
 
 
 class Disk(NamedTuple):

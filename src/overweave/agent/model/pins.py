@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 
+from .compose_insides import SERVICE_LABEL
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -31,6 +33,6 @@ def is_our_pin(labels: Mapping[str, str], book: Any, network: str, address: str)
     ``book`` is that of its project, and may be damaged."""
     with contextlib.suppress(LookupError, TypeError):
         lease = book[network][address]
-        if lease["is_pin"] and lease["service"] == labels["com.docker.compose.service"]:
+        if lease["is_pin"] and lease["service"] == labels[SERVICE_LABEL]:
             return True
     return HOLD_LABEL in labels

@@ -13,6 +13,7 @@ from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .addresses import HOLD_LABEL
+from .compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from .labels import PROBE_LABEL
 from .record_json import load_json_text
 
@@ -31,7 +32,6 @@ LAST_PORT = 65535
 EVERY_CONTAINER = "every"
 """The term that each container of a user has. Overweave's own have none, so no rule cuts a proof off."""
 OVERWEAVE_LABELS = (PROBE_LABEL, HOLD_LABEL, "io.overweave.anchor")
-PROJECT_LABEL, SERVICE_LABEL = "com.docker.compose.project", "com.docker.compose.service"
 MAX_POLICY_RULES, MAX_POLICY_BYTES = 10_000, 4 << 20
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from .compose_insides import name_first_replica
 from .host_health import REDUNDANCY, Ailment, is_served_on
 from .members import find_set, list_members
 
@@ -58,7 +59,7 @@ def judge_redundancy(
         f"{_name_group(project, services)} has lost {names}: {count} serve{'s' * (len(left) == 1)}; "
         + _describe_next_loss([host for _, host in left], len(members), is_set=is_set)
     )
-    return Ailment(REDUNDANCY, False, project, "", problem, f"{project}-{services[0]}-1")
+    return Ailment(REDUNDANCY, False, project, "", problem, name_first_replica(project, services[0]))
 
 
 def _describe_next_loss(hosts: Sequence[str], total: int, *, is_set: bool) -> str:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import posixpath
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
+from .compose_insides import COMPOSE_PREFIX, find_final_name, lacks_service_alias, name_label
+
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
 
-COMPOSE_LABEL = "com.docker.compose."
 BUILTIN_NETWORKS = ("bridge", "default", "host", "none")
 """They have no names for containers, and a container finds them again whatever their IDs are."""
 ANY_ADDRESS = "0.0.0.0"  # noqa: S104
@@ -111,7 +112,7 @@ def read_container(container: Any, image: Any = None) -> RealContainer:
     labels, name = config.get("Labels") or {}, container["Name"].lstrip("/")
     endpoints = container["NetworkSettings"].get("Networks") or {}
     shape = Shape(
-        digest=labels.get(f"{COMPOSE_LABEL}config-hash", ""),
+        digest=labels.get(name_label("config-hash"), ""),
         name=name,
         networks={network: _read_endpoint(endpoint) for network, endpoint in endpoints.items()},
         ports=sorted(
@@ -125,7 +126,7 @@ def read_container(container: Any, image: Any = None) -> RealContainer:
         image=shorten_image_name(config["Image"]),
     )
     shape.update(_read_program(config))
-    parts = [labels.get(COMPOSE_LABEL + key, "") for key in ("project", "service", "container-number")]
+    parts = [labels.get(name_label(key), "") for key in ("project", "service", "container-number")]
     return RealContainer(
         service=parts[1],
         is_running=container["State"]["Status"] == "running",
@@ -134,16 +135,6 @@ def read_container(container: Any, image: Any = None) -> RealContainer:
         usual_names=("-".join(parts), "_".join(parts)),
         final_name=find_final_name(name, labels),
     )
-
-
-def find_final_name(name: str, labels: Mapping[str, str]) -> str:
-    """Return the name that Compose has yet to give a container; "" if it has its own.
-
-    Compose creates a successor under its predecessor's short ID and name, and renames it last.
-    """
-    prefix, _, rest = name.partition("_")
-    is_short_id = len(prefix) == 12 and not prefix.strip("0123456789abcdef")
-    return rest if is_short_id and f"{COMPOSE_LABEL}replace" in labels else ""
 
 
 def _read_endpoint(endpoint: Any) -> Attachment:
@@ -174,7 +165,7 @@ def _read_program(config: Any) -> Shape:
         entrypoint=config.get("Entrypoint") or [],
         command=config.get("Cmd") or [],
         variables={name: value for name, is_set, value in assignments if is_set},
-        labels={k: v for k, v in (config.get("Labels") or {}).items() if not k.startswith(COMPOSE_LABEL)},
+        labels={k: v for k, v in (config.get("Labels") or {}).items() if not k.startswith(COMPOSE_PREFIX)},
     )
 
 
@@ -238,7 +229,8 @@ def _read_defined_networks(service: str, body: Any, networks: Any) -> Iterator[t
     for key, entry in entries.items():
         name = networks[key]["name"]
         mac = entry.get("mac_address") or (body.get("mac_address") if key == first else "") or ""
-        aliases = [] if name in BUILTIN_NETWORKS else [service, *(entry.get("aliases") or ())]
+        own = [service] if entry.get("use_service_name_alias", True) else []
+        aliases = [] if name in BUILTIN_NETWORKS else [*own, *(entry.get("aliases") or ())]
         address = entry.get("ipv4_address") or ""
         yield name, Attachment(aliases=aliases, address=address, mac=mac.lower().replace("-", ":"))
 
@@ -288,5 +280,7 @@ def guess_shape(project: str, real: RealContainer, first_network: str) -> Shape:
     present = real.shape["networks"]
     if not (is_own or (is_named and (first_network in present or not present))):
         return Shape()
-    attachment = Attachment(aliases=[real.service] if is_own else [], address="", mac="")
+    aliases = present[first_network]["aliases"] if first_network in present else ()
+    needs_alias = is_own and not lacks_service_alias(real.shape["name"], real.service, aliases)
+    attachment = Attachment(aliases=[real.service] if needs_alias else [], address="", mac="")
     return Shape(networks={first_network: attachment}, is_guess=True)

@@ -7,6 +7,7 @@ import re
 import zlib
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .compose_insides import PROJECT_LABEL, SERVICE_LABEL, is_one_off, name_label
 from .labels import ROUTED_LABEL
 from .placement import ROOT
 
@@ -17,7 +18,6 @@ API_SOCKET, FEED_SOCKET = "/run/overweave-socket/docker.sock", "/run/overweave-s
 PROGRAM = "/var/lib/overweave/monitor/socket.sh"
 """The server. A monitor publishes containers only on a host that has it."""
 HOST_LABEL = "io.overweave.host"
-COMPOSE_PREFIX = "com.docker.compose."
 MAX_CONTAINER_BYTES, MAX_CONTAINERS = 64 << 10, 10_000
 SET, DROP, WHOLE, HOSTS, BEAT, REPORT = "set", "drop", "whole", "hosts", "beat", "report"
 """The messages about a host: a container; the ID of one that is gone; the networks that were asked for and
@@ -90,17 +90,12 @@ class SharedContainer(NamedTuple):
 
 def identify_service(labels: Mapping[str, str]) -> tuple[str, str] | None:
     """Return the Compose project and service of a replica, and None for any other container."""
-    project, service = (labels.get(COMPOSE_PREFIX + key) for key in ("project", "service"))
+    project, service = labels.get(PROJECT_LABEL), labels.get(SERVICE_LABEL)
     return (project, service) if project and service and not is_one_off(labels) else None
 
 
-def is_one_off(labels: Mapping[str, str]) -> bool:
-    """Return whether `run` has made a container. It has its service's labels, but another command."""
-    return labels.get(f"{COMPOSE_PREFIX}oneoff") == "True"
-
-
 def is_started_by_up(labels: Mapping[str, str]) -> bool:
-    return labels.get(f"{COMPOSE_PREFIX}project.working_dir", "").startswith(f"{ROOT}/")
+    return labels.get(name_label("project.working_dir"), "").startswith(f"{ROOT}/")
 
 
 def identify_network(network: Any) -> str:

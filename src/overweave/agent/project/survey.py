@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.model.addresses import HOLD_LABEL
+from overweave.agent.model.compose_insides import is_one_off
 from overweave.agent.model.drain_mark import Drain
 from overweave.agent.model.host_health import HostHealth
 from overweave.agent.model.needs import HostImage
 from overweave.agent.model.placement import ProjectRecord
 from overweave.agent.model.service_container import ServiceContainer
-from overweave.agent.model.shared_containers import is_one_off
 from overweave.agent.project.addresses.books import read_books
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.records import read_drain

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.detours import BYSTANDERS, has_interpreter, recognize_proxy
-from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.programs import PROXY_PROCESSES
 
 if TYPE_CHECKING:

@@ -8,14 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
 
+from overweave.agent.model.compose_insides import COMPOSE_KEY_LABEL, PROJECT_LABEL
 from overweave.agent.model.labels import ROUTED_LABEL
-from overweave.agent.model.policy import PROJECT_LABEL
 from overweave.agent.model.routed_config import RoutedConfig
 from overweave.agent.model.segments import MAX_SEGMENTS, Segment, SegmentOrigin
 from overweave.core.declared_networks import (
     BRIDGE,
     BRIDGE_NAME_OPTION,
-    COMPOSE_KEY_LABEL,
     COMPOSE_LABEL,
     DECLARED_NETWORK_LABEL,
     EXTERNAL_LABEL,

@@ -8,11 +8,10 @@ from collections.abc import Collection, Iterator, Sequence
 from ipaddress import IPv4Network
 from itertools import islice, pairwise
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.policy import (
     ANYBODY,
-    PROJECT_LABEL,
     RANGES,
-    SERVICE_LABEL,
     Rule,
     describe_selector,
     iter_selectors,

@@ -7,7 +7,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
-from overweave.agent.model.policy import PROJECT_LABEL
+from overweave.agent.model.compose_insides import PROJECT_LABEL
 from overweave.agent.model.records import (
     CONNTRACK_FULL,
     FAILED,

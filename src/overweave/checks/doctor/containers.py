@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from shlex import quote
 
-from overweave.agent.model.policy import PROJECT_LABEL
+from overweave.agent.model.compose_insides import PROJECT_LABEL
 from overweave.core.findings import error, warning
 from overweave.core.printable import to_safe_line
 from overweave.fleet.fault import Fault

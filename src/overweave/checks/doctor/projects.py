@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL, is_one_off
 from overweave.agent.model.placement import Placement
-from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
-from overweave.agent.model.shared_containers import is_one_off
 from overweave.core.declared_networks import BRIDGE
 from overweave.core.findings import error, warning
 from overweave.core.grouping import group_by_key

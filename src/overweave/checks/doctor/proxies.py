@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from shlex import quote
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.labels import SWARM_TASK_LABEL
-from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.programs import LABEL_PREFIXES, TRAEFIK
 from overweave.agent.model.shared_containers import API_SOCKET, identify_service, is_started_by_up
 from overweave.agent.runtime.proxies import recognize_program

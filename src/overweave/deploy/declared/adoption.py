@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from ipaddress import IPv4Address
 
-from overweave.agent.model.policy import PROJECT_LABEL
+from overweave.agent.model.compose_insides import PROJECT_LABEL
 from overweave.core.compose import ComposeProject
 from overweave.core.declared_networks import (
     BRIDGE,

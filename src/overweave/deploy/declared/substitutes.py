@@ -7,8 +7,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from hashlib import sha256
 
+from overweave.agent.model.compose_insides import COMPOSE_KEY_LABEL
 from overweave.core.compose import ComposeProject
-from overweave.core.declared_networks import COMPOSE_KEY_LABEL, WantedNetwork
+from overweave.core.declared_networks import WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.names import is_valid_swarm_name
 from overweave.fleet.interface.lookup import backend_of

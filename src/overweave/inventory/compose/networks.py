@@ -8,11 +8,10 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Network
 from pathlib import Path
 from typing import Any, TypeVar
 
-from overweave.agent.model.policy import PROJECT_LABEL
+from overweave.agent.model.compose_insides import COMPOSE_KEY_LABEL, PROJECT_LABEL
 from overweave.core.declared_networks import (
     BRIDGE,
     BRIDGE_NAME_OPTION,
-    COMPOSE_KEY_LABEL,
     COMPOSE_LABEL,
     ICC_OPTION,
     OVERLAY,

@@ -6,8 +6,8 @@ from __future__ import annotations
 import contextlib
 import math
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.placement import Placement
-from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line

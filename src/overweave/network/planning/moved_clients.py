@@ -14,19 +14,23 @@ from shlex import quote
 from typing import Any
 
 from overweave.agent.model.addresses import OWN_NETWORK_STACKS
+from overweave.agent.model.compose_insides import (
+    PROJECT_LABEL,
+    SERVICE_LABEL,
+    is_one_off,
+    name_label,
+    parse_dependencies,
+)
 from overweave.agent.model.programs import RELOAD_SIGNALS
-from overweave.agent.model.shared_containers import is_one_off
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.remote.facts.base.parsing import get_nested
-from overweave.remote.facts.docker.attachments import PROJECT, SERVICE
 from overweave.remote.facts.docker.containers import get_sandbox_owner
 from overweave.remote.facts.docker.engine import MANAGED_LABELS, Container
 from overweave.remote.facts.docker.sockets import SocketUse
 from overweave.remote.steps.endpoints import DetachContainer
 from overweave.remote.steps.moved_containers import EndLostConnections, Restart, Waves
 
-DEPENDS_ON = "com.docker.compose.depends_on"
 HEALTHY, COMPLETED = "service_healthy", "service_completed_successfully"
 
 Key = tuple[str, str]
@@ -51,7 +55,7 @@ class Mover:
 
     @property
     def service(self) -> tuple[str, str]:
-        return self.container.labels.get(PROJECT, ""), self.container.labels.get(SERVICE, "")
+        return self.container.labels.get(PROJECT_LABEL, ""), self.container.labels.get(SERVICE_LABEL, "")
 
     @property
     def runs(self) -> bool:
@@ -114,13 +118,10 @@ class Mover:
 
     def find_condition(self, other: Mover) -> str | None:
         """Return the condition of its `depends_on` for another container; None if it does not need that."""
-        own, others = self.container.labels, other.container.labels
-        if own.get(PROJECT) == others.get(PROJECT):
-            # Compose writes SERVICE:CONDITION:RESTART. Older versions write less.
-            for entry in own.get(DEPENDS_ON, "").split(","):
-                service, condition, *_ = (*entry.split(":"), "")
-                if service == others.get(SERVICE):
-                    return condition
+        needed = parse_dependencies(self.container.labels.get(name_label("depends_on"), ""))
+        project, service = other.service
+        if self.service[0] == project and service in needed:
+            return needed[service][0]
         return "" if self.shares_namespace_of(other) else None
 
 

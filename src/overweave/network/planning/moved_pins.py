@@ -7,8 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from overweave.agent.model.addresses import can_pin, read_network
-from overweave.agent.model.shared_containers import is_one_off
-from overweave.remote.facts.docker.attachments import PROJECT, SERVICE
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL, is_one_off
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps.endpoints import DetachContainer
 
@@ -34,7 +33,7 @@ def give_pins(
 
     def give_pin(step: DetachContainer) -> DetachContainer:
         labels = next((c.labels for c in facts.hosts[step.host].containers if c.name == step.container), {})
-        service = labels.get(PROJECT, ""), labels.get(SERVICE, "")
+        service = labels.get(PROJECT_LABEL, ""), labels.get(SERVICE_LABEL, "")
         is_service = service in services and not is_one_off(labels)
         spec = successors[step.host, step.network]
         if not is_service or step.fixed_addresses or not can_pin(spec):

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from overweave.agent.model.addresses import HOLD_LABEL
-from overweave.remote.facts.docker.attachments import PROJECT
+from overweave.agent.model.compose_insides import PROJECT_LABEL
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -34,7 +34,7 @@ def is_pinned(facts: FleetFacts, host: str, name: str, network: str, address: st
     from overweave.agent.model.pins import is_our_pin
 
     labels = next((c.labels for c in facts.hosts[host].containers if c.name == name), {})
-    return is_our_pin(labels, facts.books.get(labels.get(PROJECT, ""), {}), network, address)
+    return is_our_pin(labels, facts.books.get(labels.get(PROJECT_LABEL, ""), {}), network, address)
 
 
 def collect_service_addresses(facts: FleetFacts, network: str) -> set[str]:

@@ -13,12 +13,19 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from overweave.agent.model.compose_insides import (
+    COMPOSE_PREFIX,
+    PROJECT_LABEL,
+    lacks_service_alias,
+    make_replica_pattern,
+    name_label,
+    parse_dependencies,
+)
 from overweave.agent.model.mount_paths import get_relocated_paths, is_within, locate_mount
 from overweave.agent.model.placement import ProjectRecord
 from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.agent.model.shipping import CONTROL_MODE
 from overweave.agent.project.adoption.requests import FoundContainer
-from overweave.agent.project.base.state import LABEL
 from overweave.agent.project.data.places import ANONYMOUS_NAME
 from overweave.core.declared_networks import PREDEFINED_NETWORKS
 from overweave.inventory.compose.variables import ASSIGNMENT
@@ -119,7 +126,7 @@ class ProjectWriter:
             len(adoptee.state.list_containers(adoptee.name)),
         )
         name = adoptee.found["inspected"]["Name"].lstrip("/")
-        usual = rf"([0-9a-f]{{12}}_)?{re.escape(self.project)}[-_]{re.escape(adoptee.name)}[-_]\d+(_\w+)?"
+        usual = rf"([0-9a-f]{{12}}_)?{make_replica_pattern(self.project, adoptee.name)}(_\w+)?"
         body |= {
             "container_name": "" if re.fullmatch(usual, name) or count > 1 else name,
             "scale": count if count > 1 else 0,
@@ -164,10 +171,10 @@ class ProjectWriter:
         """Yield the entries of `depends_on`. Compose 1 has not recorded them, so the user's stand in."""
         wanted = adoptee.wanted.dependencies if adoptee.wanted else {}
         guessed = ",".join(f"{name}:{needed.condition}" for name, needed in wanted.items())
-        for entry in adoptee.labels.get(f"{LABEL}depends_on", guessed).split(","):
-            name, condition, restart = (*entry.split(":"), "", "")[:3]
+        recorded = parse_dependencies(adoptee.labels.get(name_label("depends_on"), guessed))
+        for name, (condition, restart) in recorded.items():
             if name in self.adoptees:
-                yield name, {"condition": condition or "service_started", "restart": restart == "true"}
+                yield name, {"condition": condition or "service_started", "restart": restart}
 
     def _find_service(self, adoptee: Adoptee, container: str) -> str:
         """Return the service of a container with this ID or name; "" if it is none of the release."""
@@ -214,6 +221,10 @@ class ProjectWriter:
                 "gw_priority": endpoint.get("GwPriority"),
             }
             networks[name] = {key: value for key, value in settings.items() if value}
+            if lacks_service_alias(
+                inspected["Name"].lstrip("/"), adoptee.name, endpoint.get("Aliases") or ()
+            ):
+                networks[name]["use_service_name_alias"] = False
             links |= dict.fromkeys(endpoint.get("Links") or ())
             self._sections.setdefault("networks", {})[name] = {"name": name, "external": True}
         return {"networks": networks, **self._name_links(adoptee, links)}
@@ -275,13 +286,13 @@ class ProjectWriter:
         labels, options = volume.get("Labels") or {}, dict(volume.get("Options") or {})
         if "bind" in options.get("o", "") and options.get("device"):
             options["device"] = self._write_path(adoptee, options["device"], target, "${PWD}/")
-        is_own = labels.get(f"{LABEL}project") == self.project
+        is_own = labels.get(PROJECT_LABEL) == self.project
         settings = {
             "driver": volume.get("Driver") != "local" and volume.get("Driver"),
             "driver_opts": options,
-            "labels": {key: value for key, value in labels.items() if not key.startswith(LABEL)},
+            "labels": {key: value for key, value in labels.items() if not key.startswith(COMPOSE_PREFIX)},
         }
-        key = labels.get(f"{LABEL}volume", name) if is_own else name
+        key = labels.get(name_label("volume"), name) if is_own else name
         declared = {k: value for k, value in settings.items() if value} if is_own else {"external": True}
         self._sections.setdefault("volumes", {})[key] = {"name": name, **declared}
         return str(key)

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from overweave.agent.model.compose_insides import name_label
 from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.placement import ROOT
 from overweave.agent.project.adoption.requests import HostFile, inspect_containers, read_host_files
-from overweave.agent.project.base.state import LABEL
 from overweave.core.errors import FleetError, Refused, UsageError
 from overweave.fleet.session import Session
 from overweave.inventory.compose.normalize import merge_values
@@ -86,17 +86,17 @@ def read_origin(labels: Mapping[str, str]) -> Origin:
     with contextlib.suppress(KeyError, ValueError, TypeError):
         folder, files, env_files = json.loads(labels[ORIGIN_LABEL])
         return Origin(str(folder), (*map(str, files),), (*map(str, env_files),))
-    folder = labels.get(f"{LABEL}project.working_dir", "")
+    folder = labels.get(name_label("project.working_dir"), "")
     if not folder.startswith("/"):
         return Origin("", (), ())
 
-    def list_paths(label: str) -> tuple[str, ...]:
-        words = labels.get(f"{LABEL}project.{label}", "").split(",")
+    def list_paths(text: str) -> tuple[str, ...]:
+        words = text.split(",")
         return tuple(os.path.normpath(os.path.join(folder, word)) for word in words if word not in ("", "-"))
 
-    return Origin(
-        folder, list_paths("config_files"), list_paths("environment_file") or (f"{folder}/{ENV_FILE}",)
-    )
+    files = list_paths(labels.get(name_label("project.config_files"), ""))
+    env_files = list_paths(labels.get(name_label("project.environment_file"), ""))
+    return Origin(folder, files, env_files or (f"{folder}/{ENV_FILE}",))
 
 
 def read_origin_files(session: Session, host: str, project: str, origin: Origin) -> list[OriginFile]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from overweave.agent.model.compose_insides import COMPOSE_PREFIX
 from overweave.agent.project.adoption.requests import FoundContainer
-from overweave.agent.project.base.state import LABEL
 
 from .host_files import ORIGIN_LABEL
 
@@ -101,7 +101,9 @@ def describe_settings(found: FoundContainer) -> dict[str, Any]:
         **_describe_resources(given),
     }
     settings = {key: value for key, value in body.items() if value and value != ENGINE_DEFAULTS.get(key)}
-    return settings | _describe_command(config, defaults)
+    # Unlike the other settings, a mask of 0 is not the default.
+    umask = {} if given.get("Umask") is None else {"umask": given["Umask"]}
+    return settings | umask | _describe_command(config, defaults)
 
 
 def _describe_command(config: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, list[str]]:
@@ -123,7 +125,7 @@ def _list_own_labels(config: Mapping[str, Any], defaults: Mapping[str, Any]) -> 
     return {
         name: value
         for name, value in (config["Labels"] or {}).items()
-        if (name, value) not in inherited and not name.startswith((LABEL, ORIGIN_LABEL))
+        if (name, value) not in inherited and not name.startswith((COMPOSE_PREFIX, ORIGIN_LABEL))
     }
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from overweave.agent.model.behind import BEHIND, describe_running, judge_old_releases, list_skipped
+from overweave.agent.model.compose_insides import name_first_replica
 from overweave.agent.model.records import RunningVersion
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
@@ -35,7 +36,7 @@ def judge_skipped_hosts(project: str, states: States) -> Iterator[Finding]:
                 fix=command,
                 host=host,
             )
-            yield replace(finding, containers=tuple(f"{project}-{name}-1" for name in old))
+            yield replace(finding, containers=tuple(name_first_replica(project, name) for name in old))
         else:
             seen = f"{host} is behind with {', '.join(names)} of project {project}: an update has skipped it"
             yield warning(

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from shlex import quote
 
+from overweave.agent.model.compose_insides import name_first_replica
 from overweave.agent.model.homeless import advise_on_homeless, judge_homeless
 from overweave.agent.model.host_health import TOGETHER
 from overweave.agent.model.placement import Placement, keeps_data
@@ -105,4 +106,4 @@ def _list_sharing_services(placement: Placement, service: str) -> list[str]:
 
 def _attribute_to_services(finding: Finding, project: str, services: Sequence[str]) -> Finding:
     """Return a finding that `check: accept:` covers by the name of any of these services."""
-    return replace(finding, containers=tuple(f"{project}-{name}-1" for name in services))
+    return replace(finding, containers=tuple(name_first_replica(project, name) for name in services))

@@ -7,6 +7,7 @@ from collections.abc import Collection, Container, Iterator, Mapping
 from dataclasses import replace
 from shlex import quote
 
+from overweave.agent.model.compose_insides import name_first_replica
 from overweave.agent.model.health import judge_disks, judge_project, list_unfinished
 from overweave.agent.model.homeless import CUT_OFF, GONE, SILENT
 from overweave.agent.model.host_health import HELD, NOT_RUNNING, UNFINISHED, UNPINNED, Ailment
@@ -194,7 +195,7 @@ def _warn_of_held(project: str, placement: Placement, states: States) -> Iterato
             to_safe_line(f"service {name} of project {project} is held: it was stopped on a lost host", 500),
             fix=to_safe_line("; ".join((*ways, advise_on_ending_hold(project, [name]))), 1000),
         )
-        yield replace(finding, containers=(f"{project}-{name}-1",))
+        yield replace(finding, containers=(name_first_replica(project, name),))
 
 
 def _warn_of_images(project: str, service: str, hosts: dict[str, list[str]]) -> Finding:

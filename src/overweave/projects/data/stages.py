@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import NamedTuple
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL, name_label
 from overweave.agent.model.data_keys import (
     make_volume_key,
 )
-from overweave.agent.project.base.state import LABEL
 from overweave.core.grouping import group_by_key
 from overweave.projects.reading.model import Bundle
 from overweave.projects.steps.services import RemoveServices, StopForMove, list_copied
@@ -170,4 +170,4 @@ def _make_labels(bundle: Bundle, move: Move) -> dict[str, str] | None:
     mounts = (mount for service in bundle.services.values() for mount in service.mounts.values())
     names = [mount.written["source"] for mount in mounts if mount.key == move.key]
     is_default_name = names and move.key == make_volume_key(f"{bundle.name}_{names[0]}")
-    return {f"{LABEL}project": bundle.name, f"{LABEL}volume": names[0]} if is_default_name else {}
+    return {PROJECT_LABEL: bundle.name, name_label("volume"): names[0]} if is_default_name else {}

@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from shlex import quote
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from overweave.agent.model.placement import Placement
-from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
 from overweave.core.errors import Refused
 from overweave.projects.steps.records import RecordPlacement
 from overweave.projects.survey.facts import States, find_placement

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
 from typing import NamedTuple
 
+from overweave.agent.model.compose_insides import make_replica_pattern
 from overweave.agent.model.programs import ROUTERS
 from overweave.agent.model.reliance import Neighbour
 from overweave.agent.model.shared_containers import API_SOCKET
@@ -153,7 +154,7 @@ def _list_socket_holders(
 def _is_named_by(bundle: Bundle, name: str, reader: str) -> bool:
     """Return whether the settings of a reader have the name of a service's container, as Ofelia's jobs do."""
     own = bundle.services[name].container_name
-    pattern = re.escape(own) if own else rf"{re.escape(bundle.name)}[-_]{re.escape(name)}[-_]\d+"
+    pattern = re.escape(own) if own else make_replica_pattern(bundle.name, name)
     # After a slash or an @ it is a host's name, which works across hosts.
     named = re.compile(rf"(?<![\w./@-]){pattern}(?![\w.:-])")
     return any(named.search(text) for _, text in read_settings(bundle, reader))

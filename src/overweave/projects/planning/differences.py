@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from shlex import quote
 
-from overweave.agent.model.policy import SERVICE_LABEL
+from overweave.agent.model.compose_insides import SERVICE_LABEL
 from overweave.checks.doctor.proxies import find_socket_readers
 from overweave.core.findings import Finding, warning
 from overweave.core.wording import join_first_items

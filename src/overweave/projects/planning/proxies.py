@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL, name_first_replica
 from overweave.agent.model.shared_containers import API_SOCKET
 from overweave.checks.doctor.proxies import Located, find_proxy_problems, list_running
 from overweave.core.errors import Refused, UsageError
@@ -65,7 +65,12 @@ def foresee_containers(bundle: Bundle, places: Mapping[str, Sequence[str]]) -> l
         socket = API_SOCKET if name in (bundle.fleet_socket or ()) else next(iter(service.socket_targets), "")
         labels = {**service.labels, PROJECT_LABEL: bundle.name, SERVICE_LABEL: name}
         container = Container(
-            f"{bundle.name}-{name}-1", service.image, True, labels, service.networks, socket=socket
+            name_first_replica(bundle.name, name),
+            service.image,
+            True,
+            labels,
+            service.networks,
+            socket=socket,
         )
         found += [(host, container) for host in places[name]]
     return found

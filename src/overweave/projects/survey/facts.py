@@ -92,7 +92,7 @@ class HostState:
     """One project on one host. Only `up` gathers the fields after ``drain``.
 
     - ``damage``: why the host's record can't be read. ``record`` is then empty.
-    - ``one_offs``: the containers of `run`. Only `survey_host` finds them.
+    - ``one_offs``: the containers of `run`, hooks and `jobs:`. Only `survey_host` finds them.
     - ``has_addresses``: it may still have translations or holders here.
     - ``health``: that of all projects on the host, if the survey has asked for it.
     - ``silent``: the members without a health check that should listen and don't, after `revise_health`.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from overweave.agent.model.programs import RELOAD_SIGNALS
-from overweave.core.command import Command, change_script
+from overweave.core.command import Change, change_script
 from overweave.core.protocols import call_ignoring_404
 
 from .context import StepContext
@@ -46,7 +46,7 @@ echo reloaded
 """
 
 
-def make_reload_command(program: str, pid: int) -> Command:
+def make_reload_command(program: str, pid: int) -> Change:
     """Return the command that reloads a proxy at or below a process, and says so if that has worked."""
     return change_script(_RELOAD, str(pid), program, RELOAD_SIGNALS[program])
 

@@ -6,15 +6,8 @@ import re
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 
-from overweave.agent.model.policy import (
-    EGRESS,
-    INGRESS,
-    PROJECT_LABEL,
-    PROTOCOLS,
-    SERVICE_LABEL,
-    Ports,
-    make_label_term,
-)
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
+from overweave.agent.model.policy import EGRESS, INGRESS, PROTOCOLS, Ports, make_label_term
 from overweave.agent.tools.flows import SWARM_SERVICE_LABEL
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key

@@ -8,14 +8,13 @@ import pytest
 
 from overweave.agent.gossip.before_start import CUT_OFF, OLD_COPY, judge_names
 from overweave.agent.gossip.old_copies import (
-    PROJECT_LABEL,
-    SERVICE_LABEL,
     has_left_by_record,
     has_successor,
     list_swarm_names,
     read_routed_names,
 )
 from overweave.agent.gossip.pinned_addresses import Attempts
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 
 CONTAINER = {"Name": "/pg", "Config": {"Labels": {PROJECT_LABEL: "shop", SERVICE_LABEL: "db"}}}
 

@@ -81,6 +81,15 @@ def test_container_that_compose_has_made_of_a_definition_does_not_differ_from_it
     assert compare_container(read_container(CONTAINER, IMAGE), read_definition(MODEL, "web")) == []
 
 
+def test_service_may_give_up_its_name_on_a_network():
+    key = next(iter(MODEL["services"]["web"]["networks"]))
+    model = change(MODEL, {f"services web networks {key}": {"use_service_name_alias": False}})
+    real = read_container(change(CONTAINER, {f"{ENDPOINT} Aliases": ["shop-web-1"]}), IMAGE)
+    assert compare_container(real, read_definition(model, "web")) == []
+    assert compare_container(real, guess_shape("shop", real, "shop_default")) == []
+    assert compare_container(real, read_definition(MODEL, "web"))
+
+
 @pytest.mark.parametrize(
     ("changes", "expected"),
     [

@@ -17,12 +17,13 @@ from tests.unit.backends.routed.test_slices import (
     retire_dead_host,
 )
 
+from overweave.agent.model.compose_insides import COMPOSE_KEY_LABEL
 from overweave.agent.model.routed_config import parse_routed_config
 from overweave.agent.model.segments import MAX_SEGMENTS, format_ledger
 from overweave.backends.routed.preflight import check_members
 from overweave.backends.routed.segments import check_returning_hosts, plan_segments
 from overweave.core.compose import ComposeProject
-from overweave.core.declared_networks import COMPOSE_KEY_LABEL, COMPOSE_LABEL
+from overweave.core.declared_networks import COMPOSE_LABEL
 from overweave.core.findings import findings_to_refusals
 from overweave.deploy.declared.selection import NetworkSelection, add_selected_networks
 from overweave.fleet.networks import list_networks

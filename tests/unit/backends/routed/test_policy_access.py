@@ -8,15 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.unit.backends.routed.test_slices import deploy_configs
 
-from overweave.agent.model.policy import (
-    PROJECT_LABEL,
-    Allow,
-    ConnectionEnd,
-    Policy,
-    Ports,
-    Rule,
-    build_container_terms,
-)
+from overweave.agent.model.compose_insides import PROJECT_LABEL
+from overweave.agent.model.policy import Allow, ConnectionEnd, Policy, Ports, Rule, build_container_terms
 from overweave.backends.routed.policy_access import list_new_access
 from overweave.backends.routed.policy_mistakes import check_entries, check_selectors
 from overweave.inventory.policy import GivenRule, build_policy

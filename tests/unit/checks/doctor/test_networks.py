@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from tests.unit.checks.doctor.swarmed import SwarmOverlay, make_swarm_attachment
 
-from overweave.agent.model.policy import PROJECT_LABEL
+from overweave.agent.model.compose_insides import PROJECT_LABEL
 from overweave.checks.doctor.checks import run_doctor_checks
 from overweave.core.declared_networks import COMPOSE_LABEL, DECLARED_NETWORK_LABEL
 from overweave.fleet.network_gaps import GapKind, NetworkGap, describe_network_outages, find_network_gaps

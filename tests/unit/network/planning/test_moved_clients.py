@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 from tests.golden.site import Site, inventory_of
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from overweave.cli.report.questions import format_question, format_short_prompt
-from overweave.network.planning.moved_clients import DEPENDS_ON, MovedClients, Mover
+from overweave.network.planning.moved_clients import MovedClients, Mover
 from overweave.network.planning.moved_pins import give_pins
 from overweave.network.planning.network import build_request
 from overweave.operations.questions import make_question
-from overweave.remote.facts.docker.attachments import PROJECT, SERVICE
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.docker.sockets import MAX_SOCKETS, SocketUse, parse_socket_use
 from overweave.remote.steps import Stage, StopContainers, make_plan
@@ -37,7 +37,12 @@ BOUND = "4: 020012AC:0BB8 00000000:0000 0A 00000000:00000000\n"
 
 
 def make_mover(name, use, needs="", *, labels=None, host_config=None, **fields):
-    own = {PROJECT: "shop", SERVICE: name, DEPENDS_ON: needs, **(labels or {})}
+    own = {
+        PROJECT_LABEL: "shop",
+        SERVICE_LABEL: name,
+        "com.docker.compose.depends_on": needs,
+        **(labels or {}),
+    }
     container = replace(Container(name, "image", True, own, id=f"id-{name}"), **fields)
     endpoint = {"IPAddress": f"address of {name}" if container.running or container.paused else ""}
     details = {"NetworkSettings": {"Networks": {"shop": endpoint}}, "HostConfig": host_config or {}}
@@ -151,7 +156,9 @@ def test_client_on_a_returning_host_restarts_for_the_servers_that_have_moved_wit
 
 
 def test_proxy_that_names_no_server_starts_last_by_its_published_port():
-    edge = make_mover("edge", PROXY, labels={PROJECT: "edge"}, host_config={"PortBindings": {"80/tcp": []}})
+    edge = make_mover(
+        "edge", PROXY, labels={PROJECT_LABEL: "edge"}, host_config={"PortBindings": {"80/tcp": []}}
+    )
     waves, _ = decide(edge, make_mover("web", PROXY, "api"), make_mover("api", PROXY))
     assert waves == [["api"], ["web"], ["edge"]]
 
@@ -255,10 +262,10 @@ def test_one_question_names_each_container_once():
 def test_only_the_services_of_the_run_are_pinned_in_the_move():
     site = Site(inventory_of(1))
     labels = {
-        "app": {PROJECT: "shop", SERVICE: "app"},
-        "fixed": {PROJECT: "shop", SERVICE: "app"},
-        "app-run": {PROJECT: "shop", SERVICE: "app", "com.docker.compose.oneoff": "True"},
-        "foreign": {PROJECT: "blog", SERVICE: "app"},
+        "app": {PROJECT_LABEL: "shop", SERVICE_LABEL: "app"},
+        "fixed": {PROJECT_LABEL: "shop", SERVICE_LABEL: "app"},
+        "app-run": {PROJECT_LABEL: "shop", SERVICE_LABEL: "app", "com.docker.compose.oneoff": "True"},
+        "foreign": {PROJECT_LABEL: "blog", SERVICE_LABEL: "app"},
     }
     site.boxes["host1"].containers |= {name: ["nginx", True, own, ("shop",)] for name, own in labels.items()}
     settings = {"fixed": {"IPAMConfig": {"IPv4Address": "10.0.1.254"}}}

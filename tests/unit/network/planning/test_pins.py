@@ -9,7 +9,7 @@ import pytest
 from tests.golden.site import Site, inventory_of
 
 from overweave.agent.model.addresses import HOLD_LABEL, parse_book
-from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from overweave.network.engines.restarts import list_user_containers
 from overweave.network.planning.leaving import remove_own_containers
 from overweave.network.planning.network import build_request, remove_anchors

@@ -10,14 +10,8 @@ from hypothesis import strategies as st
 from tests.unit.agent.model.test_policy import CONFIG
 from tests.unit.agent.routed.test_names import JSON
 
-from overweave.agent.model.policy import (
-    EGRESS,
-    INGRESS,
-    PROJECT_LABEL,
-    SERVICE_LABEL,
-    Policy,
-    build_container_terms,
-)
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
+from overweave.agent.model.policy import EGRESS, INGRESS, Policy, build_container_terms
 from overweave.agent.tools.flows import FlowRequestHandler
 from overweave.checks.probing.answers import decode_answer
 from overweave.cli.report.networks import flows as report

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from tests.unit.sessions import FakeSessionFleet
 
+from overweave.agent.model.compose_insides import SERVICE_LABEL
 from overweave.agent.model.labels import ROUTED_LABEL
-from overweave.remote.facts.docker.attachments import SERVICE
 from overweave.remote.facts.docker.containers import ContainerEndpoint, ContainerFact
 from overweave.traffic.trace.find_container import list_alias_replicas
 
@@ -16,7 +16,7 @@ DATABASE = {
     "Id": "b" * 64,
     "Names": ["/shop-db-1"],
     "State": "running",
-    "Labels": {SERVICE: "db"},
+    "Labels": {SERVICE_LABEL: "db"},
     "NetworkSettings": {"Networks": {"net": {"NetworkID": "id-of-host2", "IPAddress": "10.64.1.2"}}},
 }
 

@@ -14,6 +14,7 @@ import subprocess
 import time
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.compose_insides import RESOLVE_WORDS
 from overweave.agent.model.file_stamps import DigestCache
 from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.placement import ROOT, STATE_FOLDER, RecordFields
@@ -136,9 +137,7 @@ class HostProject:
         """Return this host's part of the project as Compose resolves it, in JSON."""
         if self.compose_folder != "/":
             with contextlib.suppress(ChangedFile):
-                return self.run_compose(
-                    "Compose refuses the files that the host has", "config", "--format=json"
-                )
+                return self.run_compose("Compose refuses the files that the host has", *RESOLVE_WORDS)
         return "{}"
 
     def read_exposed_files(self) -> dict[str, bytes]:

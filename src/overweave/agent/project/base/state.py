@@ -6,8 +6,9 @@ import contextlib
 import json
 import os
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.compose_insides import is_replica, name_label
 from overweave.agent.model.placement import STATE_FOLDER, ProjectRecord
 from overweave.agent.model.record_format import complete_record, locate_record
 from overweave.agent.model.service_container import ServiceContainer
@@ -15,7 +16,9 @@ from overweave.agent.runtime.engine import EngineClient
 
 from .labels import has_selinux
 
-LABEL = "com.docker.compose."
+if TYPE_CHECKING:
+    from overweave.agent.model.compose_insides import Label
+
 MAX_JOB_SECONDS = 600
 STOPPED = ("created", "exited")
 
@@ -47,8 +50,8 @@ def read_records() -> tuple[dict[str, ProjectRecord], dict[str, str]]:
     return records, damage
 
 
-def get_label(entry: Any, name: str) -> str:
-    return str((entry.get("Labels") or {}).get(LABEL + name, ""))
+def get_label(entry: Any, label: Label) -> str:
+    return str((entry.get("Labels") or {}).get(name_label(label), ""))
 
 
 def list_entries(engine: EngineClient, project: str = "") -> list[Any]:
@@ -59,7 +62,7 @@ def list_entries(engine: EngineClient, project: str = "") -> list[Any]:
 
 def is_of_service(entry: Any) -> bool:
     """Return whether Compose has created a container for a service, and not for a single command."""
-    return get_label(entry, "oneoff") == "False"
+    return is_replica(entry.get("Labels") or {})
 
 
 def get_name(entry: Any) -> str:

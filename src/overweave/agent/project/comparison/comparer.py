@@ -11,15 +11,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from overweave.agent.linux.mounts import Mount, list_mounts
 from overweave.agent.model.addresses import can_pin
 from overweave.agent.model.comparison import Difference, compare_container
+from overweave.agent.model.compose_insides import find_final_name
 from overweave.agent.model.pins import get_asked_address
-from overweave.agent.model.shapes import (
-    BUILTIN_NETWORKS,
-    RealContainer,
-    Shape,
-    find_final_name,
-    guess_shape,
-    read_container,
-)
+from overweave.agent.model.shapes import BUILTIN_NETWORKS, RealContainer, Shape, guess_shape, read_container
 from overweave.agent.project.base.state import (
     STOPPED,
     get_label,

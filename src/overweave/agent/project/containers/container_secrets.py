@@ -11,6 +11,7 @@ import re
 import tempfile
 from typing import Any
 
+from overweave.agent.model.compose_insides import RESOLVE_WORDS
 from overweave.agent.model.placement import ROOT
 from overweave.agent.model.secret_values import pick_container_secrets
 from overweave.agent.project.base.frames import Failure
@@ -88,7 +89,7 @@ def _find_declared_secrets(folder: str, service: str) -> dict[str, str]:
 
 def _resolve_project(folder: str, *options: str) -> Any:
     """Return a project as Compose resolves it. Each dollar in it is doubled."""
-    words = (*options, "config", "--format=json")
+    words = (*options, *RESOLVE_WORDS)
     if folder.startswith(f"{ROOT}/"):
         project = HostProject(os.path.relpath(folder, ROOT).split("/")[0])
         if project.record["folder"] == folder:

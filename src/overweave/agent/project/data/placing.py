@@ -10,13 +10,13 @@ import time
 from typing import TYPE_CHECKING, TypedDict
 
 from overweave.agent.linux.mounts import find_mount
+from overweave.agent.model.compose_insides import name_label
 from overweave.agent.model.data_keys import VOLUME, parse_key
 from overweave.agent.model.mount_paths import is_anonymous
 from overweave.agent.model.placement import ARRIVED, LEFT, UNTOUCHED, CopyDetails, RecordFields
 from overweave.agent.model.shipping import decode_manifest
 from overweave.agent.project.base.frames import NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import HostProject, run_program
-from overweave.agent.project.base.state import LABEL
 from overweave.agent.project.files.origins import (
     ASIDE,
     NOT_DATA,
@@ -184,7 +184,7 @@ def create_place(project: HostProject, key: str, labels: Mapping[str, str]) -> P
         raise Failure(f"the disk for the data is not mounted at {disk}")
     if place.volume and not place.path and not place.obstacle:
         # Compose would offer to recreate a volume whose hash is that of another version.
-        options = [f"--label={name}={text}" for name, text in labels.items() if name != f"{LABEL}config-hash"]
+        options = [f"--label={k}={text}" for k, text in labels.items() if k != name_label("config-hash")]
         run_program("the volume can't be created", "docker", "volume", "create", *options, place.volume)
         place = locate_data(project, key)
     if not place.path:

@@ -8,10 +8,11 @@ import subprocess
 import tarfile
 from typing import TYPE_CHECKING, Any, TypedDict
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL
 from overweave.agent.model.placement import Rescue
 from overweave.agent.project.base.frames import CHUNK_BYTES, NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import HostProject, run_program, start_program
-from overweave.agent.project.base.state import LABEL, get_label, get_name, parse_time
+from overweave.agent.project.base.state import get_label, get_name, parse_time
 from overweave.agent.project.containers.written_files import (
     Copied,
     has_own_files,
@@ -73,7 +74,7 @@ def copy_written_files(engine: EngineClient, entry: Any, copied: Copied) -> str:
     )
     # An earlier attempt may have left one.
     run_program("", "docker", "volume", "rm", volume)
-    labels = f"--label={LABEL}project={project}", f"--label={RESCUE_LABEL}={service}"
+    labels = f"--label={PROJECT_LABEL}={project}", f"--label={RESCUE_LABEL}={service}"
     run_program(failure, "docker", "volume", "create", *labels, volume)
     folder = engine.get(f"/volumes/{volume}")["Mountpoint"]
     try:

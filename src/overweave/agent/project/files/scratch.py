@@ -7,6 +7,7 @@ import os
 import shutil
 from typing import TYPE_CHECKING
 
+from overweave.agent.model.compose_insides import RESOLVE_WORDS
 from overweave.agent.model.placement import SCRATCH_FOLDER
 from overweave.agent.model.shipping import (
     FileRow,
@@ -58,5 +59,5 @@ def resolve_files(
     """Return the files as Compose resolves them, in JSON. They lie below the new folder ``top`` meanwhile.
     Their services may refer to others that they lack."""
     with receive_scratch_files(rows, scopes, top):
-        command = (*choose_compose_command(ENVIRONMENT), "config", "--format=json", "--no-consistency")
+        command = (*choose_compose_command(ENVIRONMENT), *RESOLVE_WORDS, "--no-consistency")
         return run_program("Compose refuses the project", *command, folder=folder)

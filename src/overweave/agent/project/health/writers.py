@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.compose_insides import is_one_off
 from overweave.agent.model.host_health import WRITERS, Ailment
 from overweave.agent.model.mount_paths import is_host_path, is_within
 from overweave.agent.model.placement import DataPlace
@@ -44,11 +45,10 @@ def find_second_writers(
     for entry, mount in writers:
         if entry is owner or not (owned["Source"] and is_within(mount["Source"], owned["Source"])):
             continue
-        # An image that Compose has built carries its project's labels, but not that for one-offs.
-        is_own = get_label(entry, "project") == project.name and bool(get_label(entry, "oneoff"))
+        is_own = get_label(entry, "project") == project.name and _is_of_compose(entry)
         if is_own and get_label(entry, "service") in services:
-            is_replica = is_of_service(entry) and get_label(entry, "service") == service
-            is_intended = not (is_replica and last and last.get("replicas") == 1)
+            is_sibling = is_of_service(entry) and get_label(entry, "service") == service
+            is_intended = not (is_sibling and last and last.get("replicas") == 1)
         else:
             is_twin = mount["Destination"] == owned["Destination"] and is_same_server(entry, owner)
             is_intended = _is_intended(project, entry, is_twin=is_twin, is_common=is_host_path(key))
@@ -81,10 +81,16 @@ def _is_intended(project: HostProject, entry: Any, *, is_twin: bool, is_common: 
     if not (container := project.engine.get(f"/containers/{entry['Id']}/json")):
         return True
     settings, own_project = container["HostConfig"], get_label(entry, "project")
-    if not (one_off := get_label(entry, "oneoff")):
+    if not _is_of_compose(entry):
         # People back a volume up with these options.
         return not is_twin and (is_common or bool(settings.get("AutoRemove") or settings.get("VolumesFrom")))
     if own_project != project.name:
         return is_common or not is_twin
     mounting = {name for place in project.record["placement"]["data"].values() for name, _ in place["mounts"]}
-    return one_off == "True" or get_label(entry, "service") in mounting or bool(settings.get("VolumesFrom"))
+    is_asked_for = not is_of_service(entry) or get_label(entry, "service") in mounting
+    return is_asked_for or bool(settings.get("VolumesFrom"))
+
+
+def _is_of_compose(entry: Any) -> bool:
+    """Return whether Compose has made a container. Any other may have the project's label from its image."""
+    return is_of_service(entry) or is_one_off(entry.get("Labels") or {})

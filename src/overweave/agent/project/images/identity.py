@@ -7,6 +7,7 @@ import json
 import os
 from typing import Any
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL
 from overweave.agent.model.needs import ARCHITECTURES, HostImage
 from overweave.agent.model.releases import (
     TAG_REPOSITORIES,
@@ -108,7 +109,7 @@ def inspect_image(project: HostProject, name: str) -> HostImage:
     fetched = max(project.record["pulled"].get(name, 0), parse_time(tagged) if tagged > "1971" else 0)
     declared = (image["Config"] or {}).get("Volumes") or ()
     volumes = tuple(sorted(os.path.normpath(os.path.join("/", target)) for target in declared))
-    is_composed = "com.docker.compose.project" in ((image["Config"] or {}).get("Labels") or ())
+    is_composed = PROJECT_LABEL in ((image["Config"] or {}).get("Labels") or ())
     created = image.get("Created") or ""
     return HostImage(image["Id"], digest_content(image), created, fetched, is_composed, volumes)
 

@@ -10,6 +10,7 @@ import json
 import os
 from typing import TYPE_CHECKING, Any, TypedDict
 
+from overweave.agent.model.compose_insides import RESOLVE_WORDS
 from overweave.agent.model.programs import DISCOVERY_VARIABLES, UNLISTED_LABELS
 from overweave.agent.model.proxy_checkers import (
     FAILED_WRITE,
@@ -61,7 +62,7 @@ def check_proxy_settings(project: HostProject, order: ProxyOrder, staging: Stagi
     """Raise `Failure` if it is certain that a proxy can't start with the user's files."""
     name = order["service"]
     with stage_files(project, staging, name, order["image"]) as staged:
-        words = (*choose_compose_command(ENVIRONMENT), "config", "--format=json")
+        words = (*choose_compose_command(ENVIRONMENT), *RESOLVE_WORDS)
         model = json.loads(run_program("", *words, folder=staged.folder, variables=staged.variables) or "{}")
         _mount_real_paths(model.get("services", {}).get(name, {}), staging, staged)
         tester = _Tester(project, order, staging["top"], staged)

@@ -8,8 +8,8 @@ import os
 import time
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.compose_insides import is_one_off
 from overweave.agent.model.releases import make_release_tag
-from overweave.agent.model.shared_containers import is_one_off
 from overweave.agent.project.base.frames import NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import ENVIRONMENT, HostProject, run_program
 from overweave.agent.project.base.overrides import override_services

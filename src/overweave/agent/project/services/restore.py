@@ -6,6 +6,7 @@ import re
 import time
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.compose_insides import UP_WORDS
 from overweave.agent.model.mount_paths import is_host_path
 from overweave.agent.model.needs import SERVER
 from overweave.agent.model.placement import PARTIAL
@@ -108,7 +109,7 @@ def _add_failed_start(failure: Failure, start: Failure) -> Failure:
 
 def _start_isolated(project: HostProject, service: str, *settings: str) -> str:
     """Start one container of a service, with these further lines of YAML, and return its ID."""
-    command = ("up", "--no-build", "--pull=never", "--no-deps")
+    command = (*UP_WORDS, "--no-deps")
     with override_services(project, {service: (*ISOLATION, *settings)}) as variables:
 
         def run_compose(option: str) -> None:

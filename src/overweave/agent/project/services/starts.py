@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-import re
 import subprocess
 import threading
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.compose_insides import RECREATION, UP_WORDS
 from overweave.agent.project.addresses.pins import Pinner
 from overweave.agent.project.base.compose_command import choose_compose_command
 from overweave.agent.project.base.frames import NOTE, Failure, send_frame
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 SLOW_SECONDS = 2
 """When Compose has waited so long for some container to stop, the other services go on without it."""
 HIDING_SECONDS = 120
-RECREATION = re.compile(r"Container (\S+)\s+Recreate")
 
 
 class Starter:
@@ -51,7 +50,7 @@ class Starter:
     ) -> None:
         """Run `docker compose up` for some services, if there are any. Raises `Failure`."""
         if words := sorted(names):
-            command = ("up", "--no-build", "--pull=never", *["--no-deps"] * self._no_deps, *options)
+            command = (*UP_WORDS, *["--no-deps"] * self._no_deps, *options)
             failure = f"Compose can't start {', '.join(words)}"
             self._project.run_compose(failure, *command, "--", *words, variables=variables)
 
@@ -160,8 +159,8 @@ def ask_for_recreations(
     project: HostProject, compose: Iterable[str], folder: str, services: Collection[str], *, no_deps: bool
 ) -> set[str] | None:
     """Return those of the services that a dry run of Compose in a folder recreates; None if it fails."""
-    options = ("--no-start", "--no-build", "--pull=never", *["--no-deps"] * no_deps)
-    command = (*compose, "--dry-run", "--ansi=never", "up", *options, "--", *services)
+    options = ("--no-start", *["--no-deps"] * no_deps)
+    command = (*compose, "--dry-run", "--ansi=never", *UP_WORDS, *options, "--", *services)
     with start_program("", *command, folder=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as run:
         names = RECREATION.findall(run.stdout.read().decode(errors="replace"))
     if run.returncode:

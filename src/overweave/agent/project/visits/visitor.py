@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.compose_insides import is_one_off
 from overweave.agent.model.programs import NGINX_PROXY
-from overweave.agent.model.shared_containers import is_one_off
 from overweave.agent.model.visits import Route, Site, Visit, VisitOrder
 from overweave.agent.project.base.state import get_label, get_name, is_of_service
 from overweave.agent.project.base.threads import map_side_by_side

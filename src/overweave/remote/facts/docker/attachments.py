@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Iterable, Mapping
 
+from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
 from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
@@ -19,7 +20,6 @@ from overweave.remote.facts.base.parsing import (
 
 from .containers import pick_primary_name
 
-PROJECT, SERVICE = "com.docker.compose.project", "com.docker.compose.service"
 SWARM_SERVICE = "com.docker.swarm.service.name"
 
 
@@ -89,8 +89,8 @@ def parse_attachments(containers: Iterable[Json]) -> tuple[Attachment, ...]:
                     address=get_text_at(endpoint, "IPAddress"),
                     mac=get_text_at(endpoint, "MacAddress").lower(),
                     fixed=bool(get_nested(endpoint, "IPAMConfig", "IPv4Address")),
-                    project=to_safe_line(labels.get(PROJECT) or "", 100),
-                    service=to_safe_line(labels.get(SERVICE) or "", 100),
+                    project=to_safe_line(labels.get(PROJECT_LABEL) or "", 100),
+                    service=to_safe_line(labels.get(SERVICE_LABEL) or "", 100),
                     swarm_service=to_safe_line(labels.get(SWARM_SERVICE) or "", 100),
                     address6=get_text_at(endpoint, "GlobalIPv6Address"),
                 )
