@@ -137,7 +137,8 @@ class _RulesetParser:
         conditions: list[Condition] = []
         for statement in raw["expr"]:
             # nft prints a statement as text if it has no JSON for it, such as a chain without a name.
-            for kind, value in ({statement: None} if isinstance(statement, str) else statement).items():
+            parts: Json = {statement: None} if isinstance(statement, str) else statement
+            for kind, value in parts.items():
                 if kind == "match":
                     conditions += self._parse_match(key, value)
                 elif kind in VERDICTS:
