@@ -30,10 +30,6 @@ EXCEPTIONS = {
     "remote/overlay-namespaces.sh",
     # It tells users about an upgrade.
     "checks/preflight/advisories.txt",
-    # These still have their own.
-    "agent/project/base/state.py",
-    "agent/project/health/containers.py",
-    "agent/project/images/store.py",
 }
 
 

@@ -9,6 +9,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.compose_insides import is_replica, name_label
+from overweave.agent.model.docker_insides import CONTAINER_FILE, ENGINE_PID_FILE
 from overweave.agent.model.placement import STATE_FOLDER, ProjectRecord
 from overweave.agent.model.record_format import complete_record, locate_record
 from overweave.agent.model.service_container import ServiceContainer
@@ -110,8 +111,8 @@ def parse_time(text: str) -> float:
 def _read_saved_state(container: Any) -> Any:
     """Return the engine's own file on an inspected container, which says more than its API. Raises `OSError`
     and `ValueError`."""
-    folder = os.path.dirname(os.path.dirname(container["HostnamePath"]))
-    with open(f"{folder}/{container['Id']}/config.v2.json", "rb") as file:
+    root = container["HostnamePath"].rsplit("/", 3)[0]
+    with open(f"{root}/{CONTAINER_FILE.format(container['Id'])}", "rb") as file:
         return json.load(file)
 
 
@@ -132,7 +133,7 @@ def has_finished(container: Any) -> bool:
     try:
         was_stopped = _read_saved_state(container)["HasBeenManuallyStopped"]
         may_be_shutdown = container["Config"].get("ExposedPorts") and ended < os.path.getmtime(
-            "/run/docker.pid"
+            ENGINE_PID_FILE
         )
     except (OSError, ValueError, LookupError):
         return False

@@ -7,6 +7,7 @@ import re
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from overweave.agent.model.docker_insides import CONTAINERD_ROOT
 from overweave.agent.model.vitals import Vitals
 from overweave.agent.project.base.state import (
     get_label,
@@ -116,7 +117,7 @@ class ContainerObserver:
         if root := container["HostnamePath"].rpartition("/containers/")[0]:
             # `docker info` would say so, too, but waits for a swarm's leader.
             is_in_containerd = container.get("Driver") == "overlayfs"
-            self.engine_folders = [root, *["/var/lib/containerd"] * is_in_containerd]
+            self.engine_folders = [root, *[CONTAINERD_ROOT] * is_in_containerd]
         started, reading = parse_time(state["StartedAt"]), self._comparer.read(container)
         return Inspection(status, vitals, state["Pid"], started, reading, time.monotonic())
 

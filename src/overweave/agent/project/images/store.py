@@ -11,13 +11,14 @@ import contextlib
 import json
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from overweave.agent.model.docker_insides import CONTAINERD_SOCKET
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject, run_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-DEFAULT_CONTAINERD = {"Address": "/run/containerd/containerd.sock", "Namespaces": {"Containers": "moby"}}
+DEFAULT_CONTAINERD = {"Address": CONTAINERD_SOCKET, "Namespaces": {"Containers": "moby"}}
 """Engines before 27 don't name theirs."""
 
 _engine_info: dict[str, Any] = {}
