@@ -6,10 +6,16 @@ from collections.abc import Iterator, Sequence
 
 from overweave.core.findings import Finding, error
 from overweave.fleet.interface.lookup import backend_of
-from overweave.network.planning.network import list_network_differences
+from overweave.network.driver.overhead import FIRST_WITH_ROOM_FOR_IPV6
+from overweave.network.planning.network import list_hosts_with_larger_mtu, list_network_differences
 from overweave.network.planning.network_in_use import check_network_unused
 from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.steps import abbreviate_names
+
+OTHER_ATTRIBUTES_HINT = (
+    "ask for it as it is, choose another name with --network, or replace it with --replace-network"
+)
 
 
 def check_routed_only_features(facts: FleetFacts) -> Iterator[Finding]:
@@ -30,12 +36,16 @@ def check_network_attributes(facts: FleetFacts) -> Iterator[Finding]:
         if (cache_key := repr(network)) not in compared:
             compared[cache_key] = list_network_differences(facts, network)
         if differences := compared[cache_key]:
+            fix = OTHER_ATTRIBUTES_HINT
+            if (older := list_hosts_with_larger_mtu(facts)) and any(
+                d.startswith("MTU ") for d in differences
+            ):
+                fix = f"upgrade {abbreviate_names(older)} to Docker {FIRST_WITH_ROOM_FOR_IPV6}; or {fix}"
             yield error(
                 "network.attributes",
                 f"network {network.name} exists with other attributes: {'; '.join(differences)}",
                 host=host.name,
-                fix="ask for it as it is, choose another name with --network, or replace it with "
-                "--replace-network",
+                fix=fix,
             )
 
 

@@ -16,6 +16,7 @@ from overweave.network.planning.network import (
     compute_payload_mtu,
     find_existing_overlay,
     find_ipv6_allowances,
+    list_hosts_with_larger_mtu,
 )
 from overweave.network.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.base.parsing import parse_uint
@@ -57,17 +58,16 @@ def check_mtu_fits_ipv6(facts: FleetFacts) -> Iterator[Finding]:
     vteps = [a.address for a in choose_advertise_addresses(facts)[0].values()]
     if len(vteps) < 2 or not all(map(is_ipv6, vteps)):
         return
-    allowances = find_ipv6_allowances(facts)
-    older = [name for name in allowances if not allowances[name]]
-    if older and len(older) < len(allowances):
+    if older := list_hosts_with_larger_mtu(facts):
         yield warning(
             "engine.mtu",
             f"over IPv6, containers on {abbreviate_names(older)} get an MTU that is {IPV6_HEADER_EXTRA} "
             f"bytes larger than on the hosts with Docker {FIRST_WITH_ROOM_FOR_IPV6} or later",
-            matters="the newer hosts drop their full packets; TCP adapts, but large UDP datagrams are lost",
+            matters="the newer hosts drop their full packets; TCP adapts, but UDP does not",
             fix=f"upgrade Docker there to {FIRST_WITH_ROOM_FOR_IPV6} or later",
         )
-    max_mtu_option, allowance = compute_mtu_option(facts, None), min(allowances.values(), default=0)
+    max_mtu_option = compute_mtu_option(facts, None)
+    allowance = min(find_ipv6_allowances(facts).values(), default=0)
     overlays = {n.name: n for host in facts.hosts.values() for n in host.networks if n.driver == "overlay"}
     for name, network in sorted(overlays.items()):
         # Users' options are any text.

@@ -148,6 +148,13 @@ def find_ipv6_allowances(facts: FleetFacts, network: NetworkFact | None = None) 
     return data_path.find_ipv6_allowances(facts) if _talks_by_ipv6(facts) else {}
 
 
+def list_hosts_with_larger_mtu(facts: FleetFacts) -> list[str]:
+    """Return the hosts whose older engines leave less room for IPv6 than the fleet's newest."""
+    allowances = find_ipv6_allowances(facts)
+    largest = max(allowances.values(), default=0)
+    return [name for name, allowance in allowances.items() if allowance < largest]
+
+
 def compute_extra_ipv6_overhead(facts: FleetFacts, network: NetworkFact | None = None) -> int:
     """Return the bytes that a network's MTU option must leave free for the header of IPv6, because some host
     does not by itself."""

@@ -9,6 +9,7 @@ from tests.golden.test_plans import init_foreign_swarm
 
 from overweave.backends.swarm.deploy import plan_deployment
 from overweave.backends.swarm.preflight.swarm_nodes import check_node_addresses
+from overweave.checks.preflight.network import check_network_attributes
 from overweave.checks.preflight.path_quality import check_mtu_fits_ipv6, compute_required_path_mtu
 from overweave.core.declared_networks import OVERLAY, WantedNetwork
 from overweave.core.model import MTU_OPTION, Tunnel
@@ -105,6 +106,12 @@ def test_uncapped_further_overlay_from_before_an_upgrade_stays():
 def test_overlay_without_room_is_right_only_for_new_engines(second, differences):
     facts, main = add_overlay(make_ipv6_swarm_facts(NEW, second_version=second), 1500)
     assert list_network_differences(facts, main) == differences
+
+
+def test_older_host_that_would_need_a_new_overlay_is_offered_an_upgrade():
+    facts, _ = add_overlay(make_ipv6_swarm_facts(NEW, second_version=OLD), 1500)
+    (finding,) = check_network_attributes(facts)
+    assert finding.fix.startswith("upgrade host2 to Docker 29.10; or ")
 
 
 def test_new_engines_get_no_advice_and_mixed_ones_are_told_what_is_lost():
