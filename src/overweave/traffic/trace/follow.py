@@ -55,7 +55,7 @@ def follow_path(
             result, stopped=explain_untraceable_driver(ends[0], ends[1], network.name, network.driver)
         )
     names = ", ".join(e.network for e in others)
-    notes = (f"they also share {names}: --network NAME follows another",) if others else ()
+    notes: tuple[str, ...] = (f"they also share {names}: --network NAME follows another",) if others else ()
     notes += _describe_unseen_hops(session, pair, network)
     uses_store = any(end.side.uses_store for end in pair)
     result = replace(result, network=network.name, driver=network.driver, notes=notes, uses_store=uses_store)
