@@ -52,6 +52,8 @@ WRITE = os.environ.get("OVERWEAVE_PAGES") == "write"
 READ_ONLY_COMMAND = re.compile(r"docker exec|curl|overweave (?!deploy|destroy)")
 BUSYBOX = re.compile(r"busybox:[\d.]+")
 """Hosts have the version of their Debian."""
+NEWER_NAMESPACE = re.compile(r"overlay/0-(\w{10})\w+")
+"""The name of an overlay's namespace from Docker 29.10 on. The page shows the former one."""
 RETRY_SECONDS = 3 if WRITE else 15
 ANY_LINES = "…"
 VARIABLE_VALUE = re.compile(
@@ -221,4 +223,4 @@ def _run_page_command(bed: Bed, host: str, command: str) -> list[str]:
         return [line for line in lines if not line.startswith(LEGACY_TABLES_WARNING)]
     program, *words = shlex.split(command)
     assert program == "overweave"
-    return bed.fab(*words).ok().out.splitlines()
+    return NEWER_NAMESPACE.sub(r"1-\1", bed.fab(*words).ok().out).splitlines()

@@ -15,7 +15,7 @@ from tests.lab.policies import start_echo_server
 from tests.lab.requests_by_name import run_request_clients
 from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.swarms import LAN
-from tests.lab.test_released import extract_release
+from tests.lab.test_released import deploy_release, extract_release
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -73,7 +73,7 @@ def test_running_swarm_gets_a_guard_that_stops_strangers_and_admits_a_node_that_
 ):
     former = extract_release(RELEASE, tmp_path_factory.mktemp("release"))
     bed, two = clean, name_hosts(clean, 2)
-    bed.deploy(*two, **former).ok()
+    deploy_release(bed, former, *two)
     for host, name in (("host1", "web"), ("host2", "db")):
         swarms.run_idle_container(bed, host, name, "--network overweave --restart always")
     start_echo_server(bed, "host2", "db")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -40,6 +41,15 @@ def extract_release(release, folder):
     return {"cwd": folder, "environment": environment}
 
 
+def deploy_release(bed, former, *words, **more):
+    """Deploy with an earlier release. Those before 0.9.1 build a swarm on Docker 29.10, but can't prove it."""
+    ran = bed.deploy(*words, **former, **more)
+    if bed.lab.host("host1").run(("test", "-d", "/run/docker/netns/overlay")).ok:
+        assert (ran.status, "vxlan: not measured" in ran.out) == (1, True), ran
+    else:
+        assert re.search(r"\b(\d+) of \1 directed pairs green", ran.ok().out)
+
+
 def snapshot_running_state(bed):
     """Return each engine's process, each container's start time, and each network's id."""
     return {name: state.alive for name, state in bed.state().items()}
@@ -52,7 +62,7 @@ def test_fleet_of_earlier_release_is_adopted_without_restarts_and_destroyed(
     former = extract_release(release, tmp_path_factory.mktemp("release"))
     with open_bed(create_fresh_lab(f"s{SLOT}", 3, f"{swarms.LAN}.0/24", [engine]), tmp_path) as bed:
         bed.make_clean()
-        assert ALL_PAIRS_GREEN in bed.deploy("--backend", "auto", *options, **former).ok().out
+        deploy_release(bed, former, "--backend", "auto", *options)
         swarms.run_idle_container(bed, "host2", "app")
         before = snapshot_running_state(bed)
 
@@ -82,7 +92,7 @@ def test_anchor_containers_from_earlier_release_keep_their_image_after_upgrade(
         two = wanted | {"hosts": {name: wanted["hosts"][name] for name in ("host1", "host2")}}
         # The archive stands in for the registry that the release pulled from.
         then = two | {"images": {"archives": archives | {BUSYBOX: str(extract_rootfs_tar(bed))}}}
-        bed.deploy("--backend", "auto", inventory=bed.write("then.yml", then), **former).ok()
+        deploy_release(bed, former, "--backend", "auto", inventory=bed.write("then.yml", then))
         alive = snapshot_running_state(bed)
 
         now = bed.write("two.yml", two | {"images": {"archives": archives}})
