@@ -42,7 +42,7 @@ def extract_release(release, folder):
 
 
 def deploy_release(bed, former, *words, **more):
-    """Deploy with an earlier release. Those before 0.9.1 build a swarm on Docker 29.10, but can't prove it."""
+    """Deploy with an earlier release. On Docker 29.10, it builds a swarm but fails the proof."""
     ran = bed.deploy(*words, **former, **more)
     if bed.lab.host("host1").run(("test", "-d", "/run/docker/netns/overlay")).ok:
         assert (ran.status, "vxlan: not measured" in ran.out) == (1, True), ran
