@@ -114,6 +114,9 @@ class FakeDocker(Docker):
         network = Overlay("pact", SUBNET, IP_RANGE) if driver == "overlay" else Routed("pact", SUBNET)
         network.add_hosts([self.host])
 
+    def has_containerd_store(self):
+        return False
+
     def has_run_again(self, name, script):
         before = (container := self.host.engine.find_container(f"pact-{name}")).starts
         self.do(script)
@@ -132,6 +135,9 @@ class RealDocker(Docker):
                 f"id=$(docker create {image} true); {commit} $id app; "
                 f"{commit} '--change=VOLUME /data' $id app-volume; docker rm $id"
             )
+
+    def has_containerd_store(self):
+        return "containerd.snapshotter" in str(self.get("/info")["DriverStatus"])
 
     def _ask_api(self, path):
         ran = self.host.run(("curl", "-sf", "--unix-socket", "/run/docker.sock", f"http://docker{path}"))
@@ -374,7 +380,9 @@ def test_prune_removes_stopped_containers_and_their_images_and_leaves_one_tag(do
         "docker system prune -af"
     )
     assert (list(docker.list_entries()), bool(docker.get("/volumes/pact_data"))) == (["web-1"], True)
-    assert [tag for tag in docker.list_tags() if tag.startswith("ap")] == ["apz:1"]
+    # The containerd store keeps the name by which the container was made.
+    kept = "app" if docker.has_containerd_store() else "apz:1"
+    assert [tag for tag in docker.list_tags() if tag.startswith("ap")] == [kept]
 
 
 def test_container_is_what_its_definition_says_and_a_connection_drops_its_mac_address(docker):

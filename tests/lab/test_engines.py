@@ -9,7 +9,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from tests.harness.engines import choose_engines, read_current_version
+from tests.harness.engines import ENGINE_FOLDER, choose_engines, read_current_version
 from tests.lab.bed import CHECKOUT, open_bed
 from tests.lab.host_state import diff_full_state, diff_persistent_state
 from tests.lab.outcome import NOTHING_TO_DO
@@ -98,7 +98,12 @@ def check_table_of_engines_in_the_manual(mixed):
     hosts = json.loads(mixed.fab("backends", "--json", "-").ok().out)["hosts"]
     lines = (CHECKOUT / "docs/backends.md").read_text().partition("backend_matrix.py")[2].splitlines()
     rows = {line.split("|")[1].strip(" `"): line.split("|")[2:-1] for line in lines if line.startswith("| ")}
-    assert [name.split()[1] for name in rows.pop("")] == [h["engine"].partition("+")[0] for h in hosts]
+    listed, running = (
+        [name.split()[1] for name in rows.pop("")],
+        [h["engine"].partition("+")[0] for h in hosts],
+    )
+    # A folder's engine stands in the last column's place, and must carry the same backends.
+    assert listed == (running[:-1] + listed[-1:] if ENGINE_FOLDER else running)
     carried = {backend: [cell.strip() == "proven" for cell in row] for backend, row in rows.items()}
     assert carried == {
         **{kind: [kind not in h["cannot"] for h in hosts] for kind in ("consul", "etcd", "swarm", "routed")},
