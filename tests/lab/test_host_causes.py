@@ -59,11 +59,15 @@ def test_check_names_a_replaced_subnet_a_closed_input_and_another_storage_driver
     bed.write(bed.inventory.name, wanted)
 
     former = bed.do("host1", "docker info -f '{{.Driver}}'").strip()
-    switch = """echo '{"storage-driver": "%s"}' > /etc/docker/daemon.json; systemctl restart docker"""
-    bed.do("host1", switch % "vfs")
+    is_containerds = former == "overlayfs"
+    setting = (
+        '"features": {"containerd-snapshotter": true}' if is_containerds else f'"storage-driver": "{former}"'
+    )
+    switch = "echo '{%s}' > /etc/docker/daemon.json; systemctl restart docker"
+    bed.do("host1", switch % '"storage-driver": "vfs"')
     first = list_errors(check(bed))[0]
-    assert (first["check"], f'`"storage-driver": "{former}"`' in first["fix"]) == ("engine.hidden", True)
-    bed.do("host1", switch % former)
+    assert (first["check"], f"`{setting}`" in first["fix"]) == ("engine.hidden", True)
+    bed.do("host1", switch % setting)
     wait_for(lambda: check(bed)["healthy"], 180, "a healthy fleet")
 
 
