@@ -76,8 +76,11 @@ class GatedSite(Project):
 
     def list_calls(self):
         """Return each way to call `web`, as a host's number and a script."""
-        template = "'{{range .NetworkSettings.Networks}}{{.IPAddress}} {{.GlobalIPv6Address}}{{end}}'"
-        ipv4, *ipv6 = self.on(1, f"docker inspect -f {template} web").split()
+        # Docker 29's client prints a missing address as "invalid IP", but not in JSON.
+        template = (
+            "'{{range .NetworkSettings.Networks}}{{json .IPAddress}} {{json .GlobalIPv6Address}}{{end}}'"
+        )
+        ipv4, *ipv6 = self.on(1, f"docker inspect -f {template} web").replace('"', "").split()
         inner, outer = ("web", ipv4, *(f"[{own}]" for own in ipv6)), (self.bed.hosts[0].address, f"[{IPV6}1]")
         return [
             *((2, f"docker exec client wget -T 50 -qO- http://{name}/") for name in inner),
