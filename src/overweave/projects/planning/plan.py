@@ -361,8 +361,8 @@ class _ProjectPlanner:
         if adopted := sorted({host for (_, host), reason in self._starts.items() if reason == ADOPTED}):
             yield (
                 f"from now on, use Compose in {self.packer.shipments[adopted[0]].folder} on "
-                f"{', '.join(adopted)}. Keep the former folder: it is still mounted, but would start all "
-                "services"
+                f"{', '.join(adopted)}. In the former folder it would start all services. Keep that folder "
+                "if containers mount files from it"
             )
         yield from describe_containers(states, self._starts)
         yield from describe_abandonment(find_placement(states), placement, decided.intent.away)
