@@ -6,6 +6,7 @@ The scenarios about overlays run in the tests that deploy one: test_deploy.py, t
 from __future__ import annotations
 
 import pytest
+from tests.harness.engines import read_current_version
 from tests.lab.host_state import get_persistent_state
 from tests.lab.marks import on_current
 from tests.lab.pages import run_page
@@ -20,6 +21,8 @@ REMOVE_STALE_SANDBOXES = (
 )
 """Removes the sandboxes left by engines that earlier tests killed, which `overweave networks --tree` would
 show. Some are no longer mounted."""
+ONLY_ON_28 = ("default-bridge", "two-bridges", "published-port")
+"""These print Docker's own firewall rules or warnings, which differ in each major version."""
 
 
 @pytest.fixture(scope="module")
@@ -49,6 +52,8 @@ def hosts(loaded):
     ],
 )
 def test_scenario_page_matches_real_output_and_cleans_up(hosts, page):
+    if page in ONLY_ON_28 and read_current_version() != "28.":
+        pytest.skip("the page shows the rules and warnings of Docker 28")
     before = get_persistent_state(hosts.state())
     hosts.undo.append(lambda: [hosts.do(name, CLEANUP_SCRIPT) for name in HOSTS])
     run_page(hosts, page)
