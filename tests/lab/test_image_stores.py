@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from tests.harness.engines import read_current_version
 from tests.lab.marks import CURRENT
 from tests.lab.private_registry import Registry
 from tests.lab.projects import Project, create_project_bed, use_containerd_store
@@ -73,11 +74,12 @@ def test_images_that_lack_blobs_are_told_apart_undone_and_handed_on(shop, regist
     shop.on(1, registry.login)
     shop.up(*shop.place(api=12)).ok()
 
-    # The second host has the base from a copy, and so skips its blob in each pull.
+    # The second host has the base from a copy, and so Docker 28 skips its blob in each pull.
     shop.on(2, registry.login)
     registry.publish_platforms(2, "lacking")
     shop.up("--pull", *shop.place(api=2)).ok()
-    assert int(shop.on(2, f"docker save {image} | wc -c")) < 50_000
+    lacks_blob = int(shop.on(2, f"docker save {image} | wc -c")) < 50_000
+    assert lacks_blob == (read_current_version() == "28.")
     registry.publish_platforms(3, "lacking")
     shop.up("--pull").ok()
     assert (read_versions(shop, 2), count_releases(shop)) == ("3", 3)

@@ -62,8 +62,7 @@ def list_rescued(shop):
 @pytest.mark.parametrize(("backend", "store"), [("swarm", "classic"), ("routed", "containerd")])
 def test_written_files_outlast_an_edit_a_mending_a_spread_and_a_drain(tmp_path, backend, store):
     with create_project_bed(CURRENT, tmp_path) as bed:
-        if store == "containerd":
-            use_containerd_store(bed, "host1")
+        use_containerd_store(bed, *["host1"] * (store == "containerd"))
         shop, first = Project(bed, "shop"), str(bed.hosts[0].address)
         shop.write({"compose.yaml": SHOP, "app.conf": "one", ".env": "BANNER=old"})
         shop.up(f"--backend={backend}").ok()
