@@ -45,6 +45,11 @@ def find_projects(
     if line := describe_separate_projects(session.fleet, selection, reads_files=False):
         run.progress("", line)
     found, errors = survey_fleet(session, with_vitals=with_vitals)
+    if errors:
+        # Imported late: it brings the hosts' facts.
+        from overweave.network.engines.needs import blame_containerd
+
+        errors = blame_containerd(session, errors)
     if len(errors) == len(session.hosts) or (errors and session.not_asked is None):
         raise FleetError(list(errors.values()))
     if session.not_asked is not None:

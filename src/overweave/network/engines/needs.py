@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
@@ -63,6 +63,16 @@ def find_lacks(session: Session, hosts: Iterable[str]) -> dict[str, EngineLack]:
         lambda name: ask_all(session.hosts[name], thorough_question)[thorough_question],
     )
     return {name: lack for name, lack in answers.values.items() if lack}
+
+
+def blame_containerd(session: Session, errors: Mapping[str, OverweaveError]) -> dict[str, OverweaveError]:
+    """Return the hosts' errors, with the cause in place of each that a missing containerd explains. An engine
+    that keeps its images there lists its containers, and fails at their images."""
+    lacks = find_lacks(session, (host for host, e in errors.items() if not isinstance(e, ConnectionProblem)))
+    return {
+        **errors,
+        **{host: EngineWaiting(host, lack) for host, lack in lacks.items() if lack.is_of_containerd},
+    }
 
 
 @dataclass

@@ -164,6 +164,7 @@ def plan_start(
     Raises `Refused` for a named service without a container of the running release, and for any whose data
     is not in order.
     """
+    _require_asked_hosts(session, states, named)
     starts: dict[str, list[str]] = {}
     refusals = []
     for name, hosts in _choose_hosts(project, states, named, restarts=restarts).items():
@@ -194,6 +195,14 @@ def _defer_waits(stages: Sequence[Stage], project: RemoteProject, seconds: float
         *(_make_stage([replace(step, is_awaited_later=True) for step in steps]) for steps in starts),
         replace(last, steps=(*last.steps, *waits)),
     ]
+
+
+def _require_asked_hosts(session: Session, states: States, named: Collection[str]) -> None:
+    """Raise the error of a host that was not asked, if a named service has no other."""
+    errors = session.not_asked.errors if session.not_asked else {}
+    for name in named:
+        if (hosts := find_placement(states)["services"].get(name)) and {*hosts} <= errors.keys():
+            raise errors[hosts[0]]
 
 
 def _choose_hosts(
