@@ -168,6 +168,10 @@ def test_check_names_the_retired_name_server_that_an_engine_still_asks(deployed)
 
 @on_current
 def test_check_names_a_small_mtu_that_a_kernel_has_for_the_path_to_another_host(deployed):
+    # Newer kernels tell a container that MTU, and its probes then fit. These containers don't listen.
+    in_each = "docker ps -q | xargs docker inspect -f {{.State.Pid}} | xargs -I@ nsenter -n -t @ sysctl -w"
+    deployed.do("host2", f"{in_each} net.ipv4.ip_no_pmtu_disc=2")
+    deployed.undo.append(lambda: deployed.do("host2", f"{in_each} net.ipv4.ip_no_pmtu_disc=0"))
     route = f"{deployed.lab.host('host1').address} dev eth0"
     deployed.do("host2", f"ip route add {route} mtu 1100")
     deployed.undo.append(lambda: deployed.do("host2", f"ip route delete {route}"))

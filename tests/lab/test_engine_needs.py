@@ -8,7 +8,7 @@ import re
 import pytest
 from tests.lab.marks import CURRENT
 from tests.lab.node_certificates import Authority
-from tests.lab.projects import Project, create_project_bed
+from tests.lab.projects import Project, create_project_bed, use_containerd_store
 from tests.lab.remedies import await_metric, list_errors
 
 from overweave.lab.waiting import wait_for
@@ -130,6 +130,8 @@ def test_swarm_names_a_stopped_containerd_and_returns_from_a_kill_and_expired_ce
 
 def test_routed_host_names_each_thing_that_its_engine_lacks(tmp_path):
     with create_project_bed(CURRENT, tmp_path) as bed:
+        # An engine that changes to its own containerd would leave the images in the other's store.
+        use_containerd_store(bed)
         shop = Shop(bed, "shop")
         shop.on(2, USE_SMALL_DISK)
         shop.begin("routed")
