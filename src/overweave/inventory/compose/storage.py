@@ -6,14 +6,24 @@ import contextlib
 import os
 from collections.abc import Container, Mapping
 from pathlib import Path, PurePosixPath
-from typing import Any
+from typing import Any, NamedTuple
 
 from overweave.agent.model.data_keys import SYSTEM_PATH
 from overweave.agent.model.shipping import DATA_SUFFIXES
+from overweave.agent.model.volumes import LOCAL
 
-from .normalize import index_settings, is_true
+from .normalize import RELATIVE_MARK, index_settings, is_true
+from .text import UnresolvedText
 
 NETWORK_TYPES = ("nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs")
+
+
+class NamedVolume(NamedTuple):
+    """A volume that Compose creates. `WantedVolume` explains the fields."""
+
+    name: str
+    driver: str
+    options: Mapping[str, str | None]
 
 
 def get_volume_name(model: Mapping[str, Any], key: str) -> str:
@@ -40,13 +50,24 @@ def _get_volume_options(model: Mapping[str, Any], mount: Mapping[str, Any]) -> d
     return index_settings(_get_volume(model, mount).get("driver_opts"))
 
 
+def read_named_volume(model: Mapping[str, Any], mount: Mapping[str, Any]) -> NamedVolume | None:
+    """Return the volume of a mount; None if it has no name, or is external."""
+    if mount.get("type") != "volume" or not mount.get("source") or is_external_volume(model, mount):
+        return None
+    options = {
+        str(key): None if isinstance(value, UnresolvedText) or RELATIVE_MARK in str(value) else str(value)
+        for key, value in _get_volume_options(model, mount).items()
+    }
+    driver = str(_get_volume(model, mount).get("driver") or LOCAL)
+    return NamedVolume(get_volume_name(model, str(mount["source"])), driver, options)
+
+
 def find_device(model: Mapping[str, Any], mount: Mapping[str, Any]) -> Path | str:
     """Return the folder to which a mounted volume is bound by its `driver_opts`; "" for other mounts."""
     options = _get_volume_options(model, mount)
-    if "bind" not in str(options.get("o")):
+    if "bind" not in str(options.get("o")) or not (device := options.get("device")):
         return ""
-    device = options.get("device")
-    return device if isinstance(device, Path) else os.path.normpath(str(device))
+    return device if isinstance(device, Path) else os.path.normpath(str(device)).replace("//", "/")
 
 
 def find_storage(model: Mapping[str, Any], mount: Mapping[str, Any]) -> tuple[str, Path | str] | None:

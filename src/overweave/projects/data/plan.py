@@ -10,6 +10,7 @@ from typing import NamedTuple
 from overweave.agent.model.data_keys import describe_data
 from overweave.agent.model.mount_paths import is_anonymous, make_volume_name
 from overweave.agent.model.placement import LEFT
+from overweave.agent.model.volumes import WantedVolume
 from overweave.core.errors import Refused, raise_refusals
 from overweave.projects.reading.model import Bundle, Storage
 from overweave.projects.survey.facts import States
@@ -41,6 +42,17 @@ class Renewal(NamedTuple):
     sets_aside: bool
 
 
+class VolumeChange(NamedTuple):
+    """A volume that is made anew because of a ``difference``, or else only gets its folder. ``source`` is its
+    key in the files."""
+
+    host: str
+    name: str
+    source: str
+    difference: str
+    wanted: WantedVolume
+
+
 @dataclass
 class DataPlan:
     """What happens to the data.
@@ -59,6 +71,7 @@ class DataPlan:
     settled: Places = field(default_factory=dict)
     moves: list[Move] = field(default_factory=list)
     renewals: list[Renewal] = field(default_factory=list)
+    volumes: list[VolumeChange] = field(default_factory=list, repr=False)
     moving: dict[str, tuple[str, str]] = field(default_factory=dict)
     replaced: set[tuple[str, str]] = field(default_factory=set)
     restarted: set[tuple[str, str]] = field(default_factory=set)

@@ -40,7 +40,7 @@ def describe_staging(
         volumes={
             mount.written["source"]: volume
             for mount in service.mounts.values()
-            if mount.key and (volume := parse_key(mount.key).volume)
+            if (volume := parse_key(mount.source_key).volume)
         },
         data=list(data),
     )

@@ -10,6 +10,7 @@ from graphlib import TopologicalSorter
 from typing import Any, NamedTuple
 
 from overweave.agent.model.data_keys import (
+    make_volume_key,
     parse_key,
 )
 from overweave.agent.model.needs import Inputs, Ports
@@ -17,6 +18,7 @@ from overweave.agent.model.shipping import READ_ONLY
 from overweave.core.compose import ComposeProject, WantedVisits
 from overweave.core.frozen import frozen
 from overweave.inventory.compose.placement import Dependency
+from overweave.inventory.compose.storage import NamedVolume
 from overweave.inventory.compose.text import ComposeError
 from overweave.projects.survey.remote import RemoteProject
 
@@ -38,6 +40,7 @@ class Mount:
     - ``key``: that of a volume or a path, as in `DataKey`, or "" for anything else.
     - ``scope``: how the ``tree`` of a relative path is shipped; "" for other mounts.
     - ``is_resolved``: the key is that of the path to which the written one leads by a link.
+    - ``volume``: what Compose creates for it. One that is bound to a folder has that folder's key.
     """
 
     written: Mapping[str, Any]
@@ -45,6 +48,12 @@ class Mount:
     scope: str
     tree: Tree
     is_resolved: bool = False
+    volume: NamedVolume | None = field(default=None, repr=False)
+
+    @property
+    def source_key(self) -> str:
+        """The key of what Compose gives the container: a volume's own, unless its folder is shipped."""
+        return make_volume_key(self.volume.name) if self.volume and not self.scope else self.key
 
     @property
     def path(self) -> str:

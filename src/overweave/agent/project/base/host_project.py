@@ -29,6 +29,7 @@ from overweave.agent.model.shipping import (
     decode_manifest,
     encode_manifest,
 )
+from overweave.agent.model.volumes import read_volume_definition
 from overweave.agent.runtime.engine import SOCKET, EngineClient
 from overweave.agent.runtime.serving import read_passes
 
@@ -85,7 +86,10 @@ class RememberingEngine(ProjectEngine):
 
 
 class HostProject:
-    """A project's record and files on this host, for one request."""
+    """A project's record and files on this host, for one request. The ``unbound_volumes`` are bound to a
+    folder, and plain in the user's files, if the request knows those."""
+
+    unbound_volumes: Sequence[str] = ()
 
     def __init__(self, name: str, engine: EngineClient | None = None) -> None:
         self.name = name
@@ -165,12 +169,9 @@ class HostProject:
     @functools.cached_property
     def bound_volumes(self) -> dict[str, str]:
         """The folder of each volume that is bound to one by its options."""
-        options = {v["Name"]: v["Options"] or {} for v in self.engine.get("/volumes")["Volumes"] or ()}
-        return {
-            name: os.path.realpath(found["device"])
-            for name, found in options.items()
-            if "bind" in found.get("o", "") and found.get("device")
-        }
+        volumes = self.engine.get("/volumes")["Volumes"] or ()
+        folders = {volume["Name"]: read_volume_definition(volume).folder for volume in volumes}
+        return {name: os.path.realpath(folder) for name, folder in folders.items() if folder}
 
     def list_entries(self, services: Container[str]) -> list[Any]:
         return [e for e in list_entries(self.engine, self.name) if get_label(e, "service") in services]

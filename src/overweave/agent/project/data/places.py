@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -20,6 +21,7 @@ from overweave.agent.model.mount_paths import (
     make_volume_name,
 )
 from overweave.agent.model.placement import ARRIVED, PARTIAL
+from overweave.agent.model.volumes import read_volume_definition
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.state import get_label, list_entries
 from overweave.agent.project.files.origins import (
@@ -56,7 +58,13 @@ class Place(NamedTuple):
     bound: tuple[str, ...] = ()
 
 
-def locate_data(project: HostProject, key: str) -> Place:
+def name_stand_in(volume: str) -> str:
+    """Return the volume that has the data of a plain one while that name is bound to a folder."""
+    return f"{volume}.overweave-aside"
+
+
+def locate_data(project: HostProject, key: str, *, is_target: bool = False) -> Place:
+    """Return where some data lies, or where a copy goes if it ``is_target`` of a move."""
     if (parts := parse_key(key)).kind == PATH:
         path = os.path.realpath(locate_mount(project.record, parts.path))
         is_special = os.path.exists(path) and not os.path.isdir(path) and not os.path.isfile(path)
@@ -67,6 +75,10 @@ def locate_data(project: HostProject, key: str) -> Place:
         )
     name, *others = _list_anonymous_names(project, key) if is_anonymous(key) else [parts.volume]
     volume = project.engine.get(f"/volumes/{name}")
+    if parts.volume and _may_have_stand_in(volume):
+        stand_in = project.engine.get(f"/volumes/{name_stand_in(name)}")
+        if stand_in or (volume and volume["Options"] and (is_target or name in project.unbound_volumes)):
+            name, volume = name_stand_in(name), stand_in
     if not volume:
         return Place("", name)
     if (volume["Options"] or {}).get("type") == "tmpfs":
@@ -74,6 +86,15 @@ def locate_data(project: HostProject, key: str) -> Place:
     if volume["Driver"] != "local" or volume["Options"]:
         return Place("", name, "it has a driver or a device of its own")
     return Place(volume["Mountpoint"], name, "each of several containers has its own" if others else "")
+
+
+def _may_have_stand_in(volume: Any) -> bool:
+    """Return whether a volume is bound, or is missing or empty as in the middle of its replacement."""
+    if not volume or (definition := read_volume_definition(volume)).folder:
+        return True
+    with contextlib.suppress(OSError), os.scandir(volume["Mountpoint"]) as entries:
+        return definition.is_plain and not any(entries)
+    return definition.is_plain
 
 
 def foresee_path(project: HostProject, place: Place) -> str:

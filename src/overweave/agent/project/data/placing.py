@@ -10,7 +10,7 @@ import time
 from typing import TYPE_CHECKING, TypedDict
 
 from overweave.agent.linux.mounts import find_mount
-from overweave.agent.model.compose_insides import name_label
+from overweave.agent.model.compose_insides import PROJECT_LABEL, name_label
 from overweave.agent.model.data_keys import VOLUME, parse_key
 from overweave.agent.model.mount_paths import is_anonymous
 from overweave.agent.model.placement import ARRIVED, LEFT, UNTOUCHED, CopyDetails, RecordFields
@@ -42,7 +42,7 @@ from .mount_points import (
     make_own_folder,
     move_off_disk,
 )
-from .places import Place, foresee_path, is_shared, locate_data, locate_unfinished
+from .places import Place, foresee_path, is_shared, locate_data, locate_unfinished, name_stand_in
 from .seals import check_seal, compute_fingerprint
 from .users import require_unused
 
@@ -179,19 +179,26 @@ def record_arrival(project: HostProject, key: str, place: Place, source: SourceD
 
 def create_place(project: HostProject, key: str, labels: Mapping[str, str]) -> Place:
     """Return the place to which data is about to be copied. A new volume gets these ``labels``."""
-    place = locate_data(project, key)
+    place = locate_data(project, key, is_target=True)
     if disk := find_missing_disk(project.record, foresee_path(project, place))[0]:
         raise Failure(f"the disk for the data is not mounted at {disk}")
     if place.volume and not place.path and not place.obstacle:
-        # Compose would offer to recreate a volume whose hash is that of another version.
-        options = [f"--label={k}={text}" for k, text in labels.items() if k != name_label("config-hash")]
-        run_program("the volume can't be created", "docker", "volume", "create", *options, place.volume)
+        # Compose would take a stand-in with all labels for the volume itself.
+        is_stand_in = place.volume == name_stand_in(parse_key(key).volume)
+        create_volume(place.volume, {PROJECT_LABEL: project.name} if is_stand_in else labels)
         place = locate_data(project, key)
     if not place.path:
         raise Failure(f"{key} can't be written: {place.obstacle}")
     if is_mount_point(place.path):
         complete_renames(place.path)
     return place
+
+
+def create_volume(name: str, labels: Mapping[str, str]) -> None:
+    """Make a plain volume, unless one has that name."""
+    # Compose would offer to recreate a volume whose hash is that of another version.
+    options = [f"--label={key}={text}" for key, text in labels.items() if key != name_label("config-hash")]
+    run_program("the volume can't be created", "docker", "volume", "create", *options, name)
 
 
 def put_in_place(project: HostProject, place: Place, copy: str) -> None:
@@ -261,6 +268,9 @@ def renew_place(project: HostProject, key: str, sets_aside: bool) -> None:
         _clear_place(project, place)
         if place.volume:
             os.mkdir(place.path)
+        # Docker makes a mounted path anew, but not the folder of a bound volume.
+        for name in place.bound:
+            os.makedirs(project.bound_volumes[name], exist_ok=True)
     project.record["data"].pop(key, None)
     project.record["details"][key] = CopyDetails(volume=place.volume if place.path else "")
     if place.path:

@@ -52,7 +52,7 @@ def survey_moves(
     uses, places = [use for use in list_uses(project) if use.project != project.name], {}
     entries = project.engine.get("/containers/json?all=1")
     for key in (*targets, *sources):
-        place = locate_data(project, key)
+        place = locate_data(project, key, is_target=key not in sources)
         places[key] = PlaceSurvey(
             sharers=find_sharers(key, place, uses),
             onlookers=sorted({*map(name_onlooker, list_onlookers(entries, foresee_path(project, place)))}),

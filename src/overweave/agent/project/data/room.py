@@ -65,7 +65,7 @@ def survey_room(project: HostProject, keys: Sequence[str], paths: RecordFields) 
 
 
 def _survey_place(project: HostProject, key: str) -> RoomSurvey:
-    existing = path = foresee_path(project, locate_data(project, key))
+    existing = path = foresee_path(project, locate_data(project, key, is_target=True))
     mounts = list_mounts()
     while not os.path.exists(existing):
         existing = os.path.dirname(existing) or "/"
