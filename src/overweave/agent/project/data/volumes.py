@@ -70,7 +70,7 @@ def _complete_definition(project: HostProject, wanted: WantedVolume, found: Any)
     present = (found and found["Options"]) or {}
     options = {key: present.get(key, "") if text is None else text for key, text in wanted["options"].items()}
     if path := parse_key(wanted["key"]).path:
-        options["device"] = locate_mount(project.record, path)
+        options["device"] = locate_mount(project.record, os.path.expanduser(path))
     return VolumeDefinition(wanted["driver"], options)
 
 
@@ -180,8 +180,8 @@ def _correct_marks(project: HostProject, misdirection: Misdirection) -> None:
 
 
 def replace_volume(project: HostProject, name: str, source: str, wanted: WantedVolume) -> None:
-    """Clear the way for a volume as the files have it, under the key ``source``, and make the folder to which
-    it is bound. No container may have it. It may be run again after an interruption, and deletes no data."""
+    """Clear the way for a volume as the files have it under ``source``, and make the folder to which it is
+    bound. No container may have it. This deletes no data, and may run again after an interruption."""
     found, stand_in = project.engine.get(f"/volumes/{name}"), name_stand_in(name)
     definition = _complete_definition(project, wanted, found)
     if definition.folder and not os.path.exists(definition.folder):

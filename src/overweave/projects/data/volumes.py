@@ -1,0 +1,144 @@
+"""Decides what happens to Docker's volumes that were created otherwise than the files say. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from overweave.agent.model.mount_paths import is_host_path
+from overweave.agent.model.shipping import ABSENT
+from overweave.agent.model.volumes import NOT_OURS, OTHER_DATA, VolumeReport, WantedVolume
+from overweave.core.errors import Refused, raise_refusals
+from overweave.core.grouping import group_by_key
+from overweave.inventory.compose.normalize import is_true
+from overweave.projects.reading.model import Bundle, Mount
+from overweave.projects.survey.facts import States, find_placement
+
+from .choices import Choices
+from .plan import DataPlan, VolumeChange
+from .views import Location
+
+Uses = Sequence[tuple[str, str, Mount]]
+"""The service, the target and the entry of each mount of a volume."""
+
+
+def _group_mounts(bundle: Bundle) -> Mapping[str, Uses]:
+    return group_by_key(
+        (mount.volume.name, (name, target, mount))
+        for name, service in bundle.services.items()
+        for target, mount in service.mounts.items()
+        if mount.volume
+    )
+
+
+def describe_volumes(bundle: Bundle) -> dict[str, WantedVolume]:
+    """Return the volumes that Compose would create for the services, by name."""
+    return {
+        name: WantedVolume(
+            key=mount.key,
+            driver=mount.volume.driver,
+            options=mount.volume.options,
+            mounts=[(service, at) for service, at, own in uses if not is_true(own.written.get("read_only"))],
+        )
+        for name, uses in _group_mounts(bundle).items()
+        if (mount := uses[0][2]).volume
+    }
+
+
+@dataclass
+class VolumePlanner:
+    """Completes the plan for the ``data`` of services on these ``hosts``."""
+
+    bundle: Bundle
+    states: States
+    hosts: Mapping[str, Sequence[str]]
+    choices: Choices
+    data: DataPlan
+    removes_orphans: bool
+    is_one_off: bool
+
+    def add_changes(self) -> None:
+        """Add the volumes that are made anew, and the containers that go for that. Raises `Refused`."""
+        refusals: list[Refused] = []
+        wanted = describe_volumes(self.bundle)
+        for name, uses in _group_mounts(self.bundle).items():
+            for host, state in self.states.items():
+                services = sorted({service for service, _, _ in uses if host in self.hosts[service]})
+                if not (services and (report := state.volumes.get(name))):
+                    continue
+                mount = uses[0][2]
+                lacks_folder = self._lacks_folder(host, mount, report)
+                if lacks_folder and is_host_path(mount.key):
+                    refusals.append(_refuse_missing_folder(host, name, report["missing_folder"]))
+                if report["verdict"]:
+                    refusals += self._list_refusals(host, name, services, report)
+                    self.data.replaced |= {(host, service) for _, service in report["users"]}
+                if report["verdict"] or lacks_folder:
+                    change = VolumeChange(
+                        host, name, mount.written["source"], report["difference"], wanted[name]
+                    )
+                    self.data.volumes.append(change)
+        raise_refusals(refusals)
+
+    def _lacks_folder(self, host: str, mount: Mount, report: VolumeReport) -> bool:
+        """Return whether Docker would not find the folder of a bound volume. Unlike that of a mounted path,
+        it doesn't make it."""
+        is_filled = mount.scope not in ("", ABSENT) or any(
+            move.target == host and Location(mount.key).lies_in(move.key) for move in self.data.moves
+        )
+        return bool(report["missing_folder"]) and not is_filled
+
+    def _list_refusals(
+        self, host: str, name: str, services: Sequence[str], report: VolumeReport
+    ) -> Iterator[Refused]:
+        problem = f"the volume {name} of {', '.join(services)} {report['difference']}"
+        undo = "undo the change in the Compose file" if self.choices.has_files else "stay with this release"
+        if self.is_one_off:
+            command = shlex.join(("overweave", "up", "-p", self.bundle.name, *services))
+            yield Refused(problem, host=host, hint=f"`{command}` changes that, or says what it needs")
+        elif report["verdict"] == NOT_OURS:
+            yield Refused(
+                f"{problem}\n  Docker can't change a volume, and a driver or another project has this one",
+                host=host,
+                hint="`external: true` in place of its settings goes on with it as it is\n"
+                "  -> another `name:` gives a new volume, without the data",
+            )
+        elif others := [
+            container for container, service in report["users"] if not self._may_go(host, service)
+        ]:
+            removal = shlex.join(("docker", "rm", "-f", *others))
+            yield Refused(
+                f"{problem}\n  Docker can only make it anew, and {', '.join(others)} has it, too",
+                host=host,
+                hint=f"include its service in this run, or `{removal}` there\n  -> {undo}",
+            )
+        elif report["verdict"] == OTHER_DATA and self._needs_answer(host, services):
+            service = shlex.quote(self.choices.qualify(services[0]))
+            yield Refused(
+                f"{problem}\n  it would show other data, and nothing is copied",
+                host=host,
+                hint=f"{undo} to keep the data as it is\n"
+                f"  -> `--use-data {service}` goes on with what the new one has; nothing is deleted",
+            )
+
+    def _may_go(self, host: str, service: str) -> bool:
+        """Return whether this run may remove a service's containers from a host."""
+        if service in self.bundle.services or service in self.data.moving:
+            return True
+        is_orphan = bool(service) and service not in self.bundle.inactive
+        return (host, service) in self.data.replaced or (is_orphan and self.removes_orphans)
+
+    def _needs_answer(self, host: str, services: Collection[str]) -> bool:
+        """Return whether services run on what a host's volume shows, and the user has not given that up."""
+        placed = find_placement(self.states)["services"]
+        is_here = any(host in placed.get(name, [host]) for name in services)
+        return is_here and not any(map(self.choices.gives_up_host, services))
+
+
+def _refuse_missing_folder(host: str, name: str, folder: str) -> Refused:
+    return Refused(
+        f"the volume {name} is bound to {folder}, which the host lacks",
+        host=host,
+        hint=f"mount its disk, or `sudo mkdir -p {shlex.quote(folder)}` there, and run the command again",
+    )
