@@ -99,10 +99,12 @@ def pack_zip(*files, method=zipfile.ZIP_DEFLATED):
 @pytest.mark.parametrize(
     "preamble", [b"", b"\r\n", POSTGRES, POSTGRES.replace(b"\n", b"\r\n"), MARIADB, SQLITE]
 )
-def test_dump_is_empty_unless_it_has_more_than_its_preamble(pack, preamble):
+def test_dump_is_empty_unless_it_has_a_row(pack, preamble):
     with pytest.raises(Empty):
         judge(pack(preamble))
-    judge(pack(preamble + TABLE))
+    with pytest.raises(Empty):
+        judge(pack(preamble + TABLE))
+    judge(pack(preamble + TABLE + b"INSERT INTO orders VALUES (1);\n"))
 
 
 @pytest.mark.parametrize("data", [SAMPLES["postgres-18-empty.dump"], pack_tar(), pack_zip(), bytes(10240)])

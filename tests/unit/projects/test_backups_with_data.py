@@ -1,10 +1,11 @@
-"""A backup counts only if it has a table, a row or a key, and its restore hides no errors.
+"""A backup counts only if it has a row, a document or a key, and its restore hides no errors.
 
-The files in backups_without_data/ are what the programs in their names wrote for a server without any table.
+The files in backups_without_data/ are what the programs in their names wrote for a server without any row.
 """
 
 import gzip
 import random
+import re
 import shlex
 import sqlite3
 import subprocess
@@ -60,7 +61,7 @@ def close_snapshot(body):
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress, pack_tar, pack_zip])
 @pytest.mark.parametrize("name", sorted(WITHOUT_DATA))
-def test_backup_of_a_server_without_tables_is_empty(name, pack):
+def test_backup_of_a_server_without_rows_is_empty(name, pack):
     with pytest.raises(Empty):
         judge(pack(WITHOUT_DATA[name]))
 
@@ -70,9 +71,58 @@ def test_backup_with_data_is_recognized(name):
     assert "unknown" not in judge(SAMPLES[name]).name
 
 
-def test_first_table_is_found_far_into_a_dump():
+def test_first_row_is_found_far_into_a_dump():
     head, mark, rest = DUMP.partition(b"\nCREATE TABLE")
     assert judge(head + b"\nCREATE ROLE a;" * (CHUNK_BYTES // 7) + mark + rest).has_end
+
+
+@pytest.mark.parametrize("shift", range(-6, 3))
+def test_first_line_of_a_table_is_judged_across_chunks(shift):
+    head, mark, rest = WITHOUT_DATA["postgres-15-tables.sql"].partition(b"FROM stdin;\n")
+    start = b"\n" * (CHUNK_BYTES + shift - len(head + mark))
+    head = head.replace(b"\nCREATE TABLE", start + b"\nCREATE TABLE", 1) + mark
+    with pytest.raises(Empty):
+        judge(head + rest)
+    for row in (b"1\n", b"\n"):
+        assert judge(head + row + rest).has_end
+
+
+@pytest.mark.parametrize("name", ["mariadb-10.sql", "mysql-9.sql", "mysql-9-compact.sql"])
+def test_dump_of_mysql_needs_a_row_outside_its_routines(name):
+    routine = b"DELIMITER ;;\nCREATE PROCEDURE p() BEGIN\nINSERT INTO t VALUES (1);\nEND ;;\nDELIMITER ;\n"
+    tables = re.sub(rb"(?ms)^INSERT .*?;\n", b"", SAMPLES[name]) + routine
+    with pytest.raises(Empty):
+        judge(tables)
+    assert "MySQL" in judge(tables + b"INSERT INTO t VALUES (1);\n").name
+
+
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@pytest.mark.parametrize(
+    "table",
+    [
+        "table t (a integer primary key autoincrement)",
+        "table t (a primary key) without rowid",
+        "virtual table t using fts5(a)",
+    ],
+)
+def test_database_of_sqlite_needs_a_row(tmp_path, table, pack):
+    with closing(sqlite3.connect(file := tmp_path / "db")) as database:
+        database.executescript(f"create {table}")
+        with pytest.raises(Empty, match="no row"):
+            judge(pack(file.read_bytes()))
+        database.executescript("insert into t values (1)")
+    assert judge(pack(file.read_bytes())).has_end
+
+
+def test_archive_of_mongodump_needs_a_document_of_the_user():
+    def block(*documents):
+        return b"".join((len(body) + 4).to_bytes(4, "little") + body for body in documents) + b"\xff" * 4
+
+    names = b"\x02db\0\5\0\0\0shop\0\x02collection\0\2\0\0\0t\0"
+    opening, closing_block = b"\x6d\xe2\x99\x81" + block(b"\0", names), block(names + b"\x08EOF\0\1")
+    with pytest.raises(Empty, match="no document"):
+        judge(opening + closing_block)
+    assert judge(opening + block(names + b"\x08EOF\0\0", b"\0") + closing_block).has_end
 
 
 def test_tables_of_the_server_itself_are_no_data():
@@ -107,7 +157,7 @@ def test_folder_of_mongodump_needs_a_collection_of_the_user(tmp_path):
                 archive.add(__file__, f"dump/{name}")
         return file.read_bytes()
 
-    own = ("admin/system.version.bson", "admin/system.version.metadata.json", "prelude.json")
+    own = ("admin/system.version.bson", "shop/orders.metadata.json", "prelude.json")
     with pytest.raises(Empty):
         judge(pack(*own))
     assert judge(pack(*own, "shop/orders.bson")).has_end

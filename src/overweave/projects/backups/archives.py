@@ -19,8 +19,8 @@ BLOCK = tarfile.BLOCKSIZE
 TAR_PREFIXES = (b"x", b"X", b"g", b"L", b"K", b"V")
 """The types of the entries that describe the next entry, or the archive."""
 TAR_WITHOUT_DATA = (b"1", b"2", b"3", b"4", b"5", b"6")
-MONGO_SERVER_FILE = re.compile(r"(^|/)(admin/system\.\w+\.(bson|metadata\.json)|prelude\.json)(\.gz)?$")
-"""What mongodump writes into its folder even for a server without data."""
+MONGO_SERVER_FILE = re.compile(r"(^|/)(admin/system\.\w+\.bson|[^/]+\.metadata\.json|prelude\.json)(\.gz)?$")
+"""What mongodump writes into its folder even for a server without documents."""
 ZIP_END = struct.Struct("<4s6xHIIH")
 """The signature, the number of entries, the size and the offset of their list, and the comment's length."""
 ZIP64_LOCATOR, ZIP64_LOCATOR_BYTES = b"PK\x06\x07", 20
@@ -132,7 +132,7 @@ def judge_zip(content: Content, judge_inner: Judge) -> Format | None:
 
 
 def _judge_zip_members(file: BinaryIO, judge: Judge) -> Format:
-    found: Format | Flaw = UNKNOWN
+    found: Format | Flaw = Empty("file with data")
     try:
         with zipfile.ZipFile(file) as archive:
             entries = [entry for entry in archive.infolist() if not entry.is_dir()]
@@ -143,12 +143,13 @@ def _judge_zip_members(file: BinaryIO, judge: Judge) -> Format:
                 is_encrypted = entry.flag_bits & 1
                 # zipfile unpacks the other methods without a limit on memory, or not at all.
                 if is_encrypted or entry.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
-                    has_data = True
+                    found, has_data = UNKNOWN, True
                     continue
                 with archive.open(entry) as member:
                     unpacked = Content(member.read)
-                    has_data |= _is_placeholder(entry.filename, entry.file_size)
-                    if not has_data:
+                    if _is_placeholder(entry.filename, entry.file_size):
+                        found, has_data = UNKNOWN, True
+                    if not (has_data or MONGO_SERVER_FILE.search(entry.filename)):
                         found = _try_judge(judge, unpacked)
                         has_data = not isinstance(found, Empty)
                     unpacked.read_tail()

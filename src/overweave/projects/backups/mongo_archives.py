@@ -19,7 +19,7 @@ CLOSING_FIELD = b"\x08EOF\0\x01"
 SERVER_COLLECTION = re.compile(
     rb"\x02db\0.{4}(admin\0\x02collection\0.{4}system\.|(config|local|)\0)", re.DOTALL
 )
-"""The entry of a collection that a server has by itself. The oplog has no database."""
+"""The header of a collection that a server has by itself. The oplog has no database."""
 
 
 def judge_mongo_archive(content: Content) -> Format | None:
@@ -27,22 +27,20 @@ def judge_mongo_archive(content: Content) -> Format | None:
     if not content.head.startswith(MAGIC):
         return None
     content.skip(len(MAGIC))
-    unclosed, has_data = 0, False
+    has_data = False
     try:
         entries = _iter_block(content)
         next(entries, None)  # the versions
-        for entry in entries:
-            unclosed += 1
-            has_data |= not SERVER_COLLECTION.match(entry)
-        if not has_data:
-            raise Empty("collection")
+        unclosed = sum(1 for _ in entries)
         while unclosed:
             documents = _iter_block(content)
-            unclosed -= CLOSING_FIELD in next(documents, b"")
-            for _ in documents:
-                pass
+            header = next(documents, b"")
+            unclosed -= CLOSING_FIELD in header
+            has_data |= sum(1 for _ in documents) > 0 and not SERVER_COLLECTION.match(header)
     except EOFError:
         raise CutOff(f"it is {NAME} that ends before its last collection does") from None
+    if not has_data:
+        raise Empty("document")
     return Format(NAME, restore=MONGO_ARCHIVE)
 
 

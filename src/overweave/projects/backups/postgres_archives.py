@@ -3,7 +3,12 @@ of its entries, and a block follows for each that has data."""
 
 from __future__ import annotations
 
-from .content import Content, CutOff, Damaged, Empty, Format
+import contextlib
+import io
+import zlib
+
+from .compressions import judge_compressed
+from .content import UNKNOWN, Content, CutOff, Damaged, Empty, Flaw, Format
 from .restore_commands import POSTGRES_ARCHIVE
 
 NAME = "an archive of pg_dump"
@@ -15,7 +20,8 @@ LIST_FORMATS = (3, 5)
 NO_DATA = 3
 TABLE_BLOCK, LARGE_OBJECTS_BLOCK = 1, 3
 MAX_KIND_BYTES = 64
-KINDS_WITH_DATA = frozenset((b"TABLE", b"TABLE DATA", b"MATERIALIZED VIEW", b"BLOBS"))
+MAX_EMPTY_BLOCK_BYTES = 128
+"""No compression makes more of a table without rows."""
 
 
 def judge_postgres_archive(content: Content) -> Format | None:
@@ -34,13 +40,33 @@ def judge_postgres_archive(content: Content) -> Format | None:
     except EOFError:
         raise CutOff(f"it is {NAME} that ends within its list of entries") from None
     if kind != CUSTOM_FORMAT:
-        return Format(f"the list of entries of {NAME}", has_end=False)
+        raise Empty(f"row, since it is only the list of entries of {NAME}")
+    has_data = False
     for done in range(blocks):
         try:
-            archive.skip_block()
+            has_data |= archive.read_block()
         except EOFError:
             raise CutOff(f"it is {NAME} with only {done} of its {blocks} blocks of data") from None
+    if not has_data:
+        raise Empty("row")
     return Format(NAME, restore=POSTGRES_ARCHIVE)
+
+
+def _has_row(block: bytes) -> bool:
+    """Return whether the short block of a table has a row. One that can't be unpacked may have."""
+
+    def require_row(content: Content) -> Format:
+        if content.head.strip() in (b"", b"\\."):
+            raise Empty
+        return UNKNOWN
+
+    with contextlib.suppress(zlib.error):
+        block = zlib.decompress(block)
+    content = Content(io.BytesIO(block).read)
+    try:
+        return bool(judge_compressed(content, require_row) or require_row(content))
+    except Flaw as flaw:
+        return not isinstance(flaw, Empty)
 
 
 class _Archive:
@@ -56,23 +82,15 @@ class _Archive:
         self._content.skip(compression_bytes)
         self._skip_numbers(7)  # the time
         self._skip_texts(3)  # the database, and the versions of the server and of pg_dump
-        blocks = 0
-        is_empty = True
-        for _ in range(self._read_number()):
-            kind, has_data = self._read_entry()
-            blocks += has_data
-            is_empty &= kind not in KINDS_WITH_DATA
-        if is_empty:
-            raise Empty("table")
-        return blocks
+        return sum(self._read_entry() for _ in range(self._read_number()))
 
-    def _read_entry(self) -> tuple[bytes, bool]:
-        """Return an entry's kind, and whether it has data."""
+    def _read_entry(self) -> bool:
+        """Return whether the next entry has a block."""
         self._skip_numbers(2)  # its ID, and whether it can have data
         self._skip_texts(3)  # two OIDs, and its name
         if not 0 < (length := self._read_number()) <= MAX_KIND_BYTES:
             raise self._make_damage()
-        kind = self._content.take(length)
+        self._content.skip(length)  # its kind
         self._skip_numbers(1)  # its section
         self._skip_texts(5)  # three statements, its schema and its tablespace
         self._skip_texts(self._version >= (1, 14))  # its access method
@@ -82,25 +100,34 @@ class _Archive:
             self._content.skip(length)
         if not self._offset_bytes:
             self._skip_texts(1)  # the file with its data
-            return kind, False
-        return kind, self._content.take(1 + self._offset_bytes)[0] != NO_DATA
+            return False
+        return self._content.take(1 + self._offset_bytes)[0] != NO_DATA
 
-    def skip_block(self) -> None:
+    def read_block(self) -> bool:
+        """Return whether the next block has a row or a large object."""
         (kind,) = self._content.take(1)
         self._skip_numbers(1)  # the ID of its entry
         if kind == TABLE_BLOCK:
-            self._skip_chunks()
-        elif kind == LARGE_OBJECTS_BLOCK:
-            while self._read_number():
-                self._skip_chunks()
-        else:
+            start = self._read_chunks()
+            return len(start) > MAX_EMPTY_BLOCK_BYTES or _has_row(start)
+        if kind != LARGE_OBJECTS_BLOCK:
             raise self._make_damage()
+        has_object = False
+        while self._read_number():
+            self._read_chunks()
+            has_object = True
+        return has_object
 
-    def _skip_chunks(self) -> None:
+    def _read_chunks(self) -> bytes:
+        """Pass over the chunks of a table or a large object, and return their start."""
+        start = b""
         while length := self._read_number():
             if length < 0:
                 raise self._make_damage()
-            self._content.skip(length)
+            taken = self._content.take(min(length, MAX_EMPTY_BLOCK_BYTES + 1 - len(start)))
+            self._content.skip(length - len(taken))
+            start += taken
+        return start
 
     def _read_number(self) -> int:
         data = self._content.take(1 + self._number_bytes)

@@ -1,8 +1,5 @@
-"""Finds the end of a dump in SQL, and whether it has a table or a row. Each dump opens with lines that others
-close, so a file may hold several dumps, and further statements.
-
-A table without rows counts as data, because a new application has just that.
-"""
+"""Finds the end of a dump in SQL, and whether it has a row. Each dump opens with lines that others close, so
+a file may hold several dumps, and further statements."""
 
 from __future__ import annotations
 
@@ -15,25 +12,18 @@ from typing import NamedTuple
 from .content import HEAD_BYTES, UNKNOWN, Content, CutOff, Damaged, Empty, Format
 from .messages import refuse_message
 from .restore_commands import POSTGRES_CLUSTER, POSTGRES_DATABASE, POSTGRES_DUMP, POSTGRES_ROLES_AND_DUMP
+from .sql_rows import RowSearch, has_only_tables
 
 OPENING_BYTES = 4096
 """A dump opens within these, perhaps after the warnings that a terminal has mixed in."""
 MAX_MARK_BYTES = 256
 PREAMBLE = re.compile(
     rb"^(--|SET (@|\w+ = )|SELECT pg_catalog\.set_config\(|\\(un)?restrict |/\*M?!\d+(\\-| SET )"
-    rb"|PRAGMA foreign_keys=OFF;|BEGIN TRANSACTION;|COMMIT;).*",
+    rb"|PRAGMA foreign_keys=OFF;|BEGIN TRANSACTION;|COMMIT;|\\\.\r*$).*",
     re.MULTILINE,
 )
-"""The lines that the programs write for a database without any table. A server takes them without an error,
-and changes its files all the same when it stops."""
-DATA_OR_DATABASE = re.compile(
-    rb"\n(?:CREATE (?:OR REPLACE |UNLOGGED |VIRTUAL )?TABLE |CREATE MATERIALIZED VIEW "
-    rb"|COPY |INSERT |REPLACE |SELECT pg_catalog\.lo_open|\t<table_structure |\t<row>"
-    rb"|(?:USE `|<database name=\")(?P<database>[^`\"\n]*))"
-)
-"""A line that makes a table or a row, or that says which database of MySQL the next ones are for."""
-SERVER_DATABASES = (b"mysql", b"sys")
-"""`mysqldump --all-databases` has their tables even if the server has nothing else."""
+"""The lines that the programs write for a database without any table, and pg_dump into the file of a table
+without rows. A server takes them without an error, and changes its files all the same when it stops."""
 
 
 class Bracket(NamedTuple):
@@ -132,32 +122,17 @@ def judge_text(content: Content) -> Format:
         if (sign := re.search(rb"(?m)^(%b)" % dialect.sign, opening))
     }
     if not signs:
-        if len(content.head) < HEAD_BYTES and not _DataSearch().read(b"\n" + head):
+        if len(content.head) < HEAD_BYTES and not RowSearch().read(b"\n" + head):
             refuse_message(head)
+            if has_only_tables(head):
+                raise Empty("row")
         return UNKNOWN
     dialect = signs[min(signs)]
-    has_end = _require_closed(content, dialect, search := _DataSearch())
+    has_end = _require_closed(content, dialect, search := RowSearch())
     if not search.has_found:
-        raise Empty("table or row")
+        raise Empty("row")
     restore = next((command for pattern, command in dialect.restores if re.search(pattern, b"\n" + head)), "")
     return Format(dialect.name, has_end, is_utf16, restore)
-
-
-class _DataSearch:
-    """Looks through the parts of a dump for the first table or row."""
-
-    def __init__(self) -> None:
-        self.has_found = False
-        self._database = b""
-
-    def read(self, lines: bytes) -> bool:
-        marks = DATA_OR_DATABASE.finditer(lines)
-        while not self.has_found and (mark := next(marks, None)):
-            if mark["database"] is None:
-                self.has_found = self._database not in SERVER_DATABASES
-            else:
-                self._database = mark["database"]
-        return self.has_found
 
 
 def _decode_utf16(content: Content) -> Content:
@@ -165,7 +140,7 @@ def _decode_utf16(content: Content) -> Content:
     return Content(lambda _: next(chunks, "").encode())
 
 
-def _require_closed(content: Content, dialect: Dialect, search: _DataSearch) -> bool:
+def _require_closed(content: Content, dialect: Dialect, search: RowSearch) -> bool:
     """Raise a `Flaw` unless a dump closes all that it opens, and return whether it opens anything."""
     patterns = [dialect.failure, *(pattern for bracket in dialect.brackets for pattern in bracket[:2])]
     # Most lines are rejected by their first byte.
