@@ -160,11 +160,13 @@ images:
 # The `compose` key lists Compose projects. `overweave up` runs them, and `overweave deploy-overlay`
 # creates only their networks: docs/compose.md.
 compose:
-  - file: shop/compose.yaml   # The project's Compose file, or its folder. A path on its own stands for this key.
-    overrides: [shop/staging.yaml]  # Further files, as with more -f options. They replace compose.override.yaml.
+  - file: shop/compose.yaml   # The project's Compose file, or its folder, which also takes compose.override.yaml.
+                              # A path on its own stands for this key.
+    overrides: [shop/staging.yaml]  # Further files, as with more -f options.
     project: staging          # The project's name, as with -p. By default, it is the name that Compose chooses.
     env_files: [shop/staging.env]  # Files of variables in place of .env, as with --env-file.
     profiles: [metrics]       # The active profiles, as with --profile.
+    any_commit: true          # `up` may deploy a commit that lacks the running one, as for changing branches.
     place: {db: web3, api: [web1, web2]}  # The hosts of services. Any other service stays where it runs.
     fleet_socket: [proxy]     # These services get the fleet socket in place of Docker's: docs/proxy.md. Without the
                               # key, those that have it keep it.

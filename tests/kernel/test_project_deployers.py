@@ -1,50 +1,32 @@
 """The plan names the last deployer only if the checkout may lack that one's work."""
 
-import shutil
-import subprocess
-
 import pytest
 from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.checkout import write_project
+from tests.kernel.project_fleet.clones import clone_project, commit_files, offer_git
 
 pytestmark = pytest.mark.kernel
-GIT = shutil.which("git")
-
-
-@pytest.fixture(autouse=True)
-def offer_git(project_hosts, tmp_path, monkeypatch):
-    """The hosts' fixture has emptied PATH."""
-    (programs := tmp_path / "bin").mkdir()
-    (programs / "git").symlink_to(GIT)
-    monkeypatch.setenv("PATH", str(programs))
-
-
-def run_git(folder, *words):
-    identity = ("-c", "user.name=test", "-c", "user.email=test@example.org")
-    subprocess.run(("git", *identity, "-C", folder, *words), check=True, capture_output=True)
 
 
 def commit_page(folder, text):
-    (folder / "www/index.html").write_text(text)
-    run_git(folder, "add", ".")
-    run_git(folder, "commit", "-m", text)
+    commit_files(folder, {"www/index.html": text})
 
 
-def test_last_deployer_is_named_unless_the_checkout_has_the_deployed_commit(project_hosts, tmp_path):
+def test_last_deployer_is_named_unless_the_checkout_has_the_deployed_commit(
+    project_hosts, tmp_path, monkeypatch
+):
+    offer_git(tmp_path / "bin", monkeypatch)
     (host := project_hosts[0]).wipe()
     write_project(origin := tmp_path / "shop")
-    run_git(origin, "init")
 
     def clone(name, *options):
-        shutil.rmtree(tmp_path / name, ignore_errors=True)
-        run_git(tmp_path, "clone", *options, f"file://{origin}", f"{name}/shop")
-        return tmp_path / name / "shop"
+        return clone_project(origin, tmp_path / name, *options)
 
     def deploy(folder, who):
         tool.run_steps([host], tool.plan_words([host], folder, "", who=who).plan.steps)
 
     def is_told(folder, who):
-        (planned,) = tool.plan_words([host], folder, "", who=who).projects
+        (planned,) = tool.plan_words([host], folder, "--any-commit", who=who).projects
         return any("was last deployed" in note for note in planned.notes)
 
     commit_page(origin, "1")

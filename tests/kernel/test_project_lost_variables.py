@@ -114,5 +114,7 @@ def test_other_services_and_a_rollback_need_no_such_variable(clones):
     clones.up("dev@laptop", PLAIN, {".env": "PW=other\n"})
     (folder := clones.top / "dev/shop").joinpath(".env").unlink()
     running = clones.list_ids()
-    tool.run_command(tool.open_session([clones.host]), ComposeSource(folder), ["rollback"])
+    tool.run_command(
+        tool.open_session([clones.host]), ComposeSource(folder), ["rollback", "--former-secrets"]
+    )
     assert len(clones.list_ids() - running) == 1

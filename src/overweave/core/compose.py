@@ -77,8 +77,15 @@ class ComposeSource:
     """None as for ``visits``."""
     holds: DeclinedHolds | None = field(default=None, compare=False)
     """None as for ``visits``."""
+    takes_any_commit: bool = field(default=False, compare=False)
+    """`up` may deploy a checkout that lacks the deployed commit."""
     is_named_by_user: bool = field(default=False, compare=False)
     """-p, the shell or this run's env file gives the project another name than it would have had."""
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether it is an entry of the inventory."""
+        return self.visits is not None
 
     @property
     def folder(self) -> Path:

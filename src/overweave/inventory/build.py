@@ -121,6 +121,7 @@ def _build_compose_source(project: GivenProject, folder: Path) -> ComposeSource:
         _build_members(project),
         _build_detours(project),
         DeclinedHolds(tuple(project.holds.except_), is_off=isinstance(project.holds, NoHolds)),
+        project.any_commit,
     )
 
 

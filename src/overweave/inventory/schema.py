@@ -180,6 +180,7 @@ class GivenProject(Model):
     env_files: Paths = []
     profiles: _Names = []
     fleet_socket: _Names | None = None
+    any_commit: Flag = False
     separate_data: _Names = []
     members: list[_Names | GivenNonMembers] = []
     detours: GivenDetours = GivenDetours.model_validate({})

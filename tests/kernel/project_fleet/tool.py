@@ -54,7 +54,12 @@ def make_change(session, source, words):
     match task:
         case "rollback":
             return kinds.for_rollback(
-                survey, values["service"], values["to"], instructions, keeps_settings=values["keep_settings"]
+                survey,
+                values["service"],
+                values["to"],
+                instructions,
+                keeps_settings=values["keep_settings"],
+                takes_secrets=values["former_secrets"],
             )
         case "drain" if values["undo"]:
             return kinds.for_undrain(survey, values["host"], instructions)

@@ -229,6 +229,7 @@ class ProjectRecord(TypedDict):
     - ``data``: the mark of each volume and folder, by its key; see `DataKey`.
     - ``writable``: the shipped paths that were ever mounted writable.
     - ``exposed``: the files that Compose reads, and to which a container may write.
+    - ``down_variables``: the `Started.variables` of the services that `down` has removed.
     - ``outdated``: the services whose files have changed since they started.
     - ``built``: by image, a digest of its sources and its ID.
     - ``bases``: by image that was built here, the `HostImage.content` of each base at that time.
@@ -253,6 +254,7 @@ class ProjectRecord(TypedDict):
     writable: list[str]
     exposed: list[str]
     started: dict[str, Started]
+    down_variables: dict[str, dict[str, str]]
     outdated: list[str]
     built: dict[str, list[str]]
     bases: dict[str, dict[str, str]]
@@ -267,6 +269,18 @@ class ProjectRecord(TypedDict):
     answered: list[list[Any]]
 
 
+def list_started_variables(record: ProjectRecord) -> dict[str, dict[str, str]]:
+    """Return the digests of the variables with which `up` has last started each service."""
+    return dict(
+        record["down_variables"],
+        **{
+            name: last.get("variables", {})
+            for name, last in record["started"].items()
+            if not last["settings"].startswith(ADOPTED_SETTINGS)
+        },
+    )
+
+
 class RecordFields(TypedDict, total=False):
     """The fields of a `ProjectRecord` that the tool sets."""
 
@@ -277,6 +291,7 @@ class RecordFields(TypedDict, total=False):
     data: dict[str, str]
     details: dict[str, CopyDetails]
     started: dict[str, Started]
+    down_variables: dict[str, dict[str, str]]
     kept_images: dict[str, list[str]]
     built: dict[str, list[str]]
     answered: list[list[Any]]

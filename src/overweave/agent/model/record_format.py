@@ -64,6 +64,7 @@ def make_empty_record() -> ProjectRecord:
         writable=[],
         exposed=[],
         started={},
+        down_variables={},
         outdated=[],
         built={},
         bases={},

@@ -56,7 +56,32 @@ class HostVersion(TypedDict):
     has_ended: bool
 
 
-class Release(TypedDict):
+class Origin(TypedDict):
+    """The checkout from which a release was made. Paths are relative to the project.
+
+    - ``clone``: the checkout's key. ``commit_time`` is in seconds since the epoch, and 0 if it is unknown.
+    - ``files``, ``env_files``: those that were read. The command or the inventory ``names_`` them, or else
+      they were Compose's defaults.
+    - ``tracked``: those of them that git has tracked; None if that was not recorded.
+    """
+
+    clone: str
+    commit: str
+    commit_time: int
+    files: list[str]
+    names_files: bool
+    env_files: list[str]
+    names_env_files: bool
+    tracked: list[str] | None
+
+
+class TracedRelease(TypedDict, total=False):
+    """Earlier builds wrote no ``origin``, and neither has the release before an adoption one."""
+
+    origin: Origin
+
+
+class Release(TracedRelease):
     """The result of an `up` that has changed some service. ``changes`` says what changed in each.
 
     ``before`` is the number of the release that ran before it; 0 for none.

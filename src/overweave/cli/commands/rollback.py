@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
+from functools import partial
 
 from overweave.cli.execution.changes import (
     CHANGE_OPTIONS,
@@ -18,8 +20,10 @@ from overweave.cli.execution.projects import PROJECT_HELP, SERVICE_HELP, Selecti
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.running_projects import find_projects
 from overweave.cli.execution.sections import Section
+from overweave.cli.execution.session import prompt_line
 from overweave.cli.report.containers import list_rows
 from overweave.core.errors import UsageError
+from overweave.projects.change.former_secrets import FormerSecrets
 from overweave.projects.change.kinds import for_rollback
 from overweave.projects.change.model import Instructions
 from overweave.projects.survey.remote import start_programs
@@ -37,6 +41,7 @@ from overweave.projects.survey.remote import start_programs
         "to": "the number of a release, as `releases` lists it (default: the one that ran before); "
         "it may also follow the task without the option",
         "keep_settings": "take back only the images; variables, secrets and files stay as they run now",
+        "former_secrets": "take back passwords, keys and `secrets:`, too, without asking",
     },
 )
 def rollback(
@@ -48,6 +53,7 @@ def rollback(
     service: list[str] | None = None,
     to: int = 0,
     keep_settings: bool = False,
+    former_secrets: bool = False,
     instructions: Instructions = INSTRUCTIONS,
 ) -> None:
     """
@@ -63,12 +69,33 @@ def rollback(
         selection = Selection(compose, project, env_file)
         named, to = _take_release_number(run, selection, service or (), to)
         survey = survey_releases(run, find_projects(run, selection, named), selection)
-        change = for_rollback(survey, named, to, instructions, keeps_settings=keep_settings)
-        if not (outcome := perform_change(run, change)):
+        make_change = partial(for_rollback, survey, named, to, instructions)
+        change = make_change(keeps_settings=keep_settings, takes_secrets=former_secrets)
+        try:
+            outcome = perform_change(run, change)
+        except FormerSecrets as e:
+            takes_secrets = _ask_about_secrets(run, e)
+            change = make_change(keeps_settings=not takes_secrets, takes_secrets=takes_secrets)
+            outcome = perform_change(run, change)
+        if not outcome:
             return
         run.progress("", change.result)
         report_outcome(run, outcome, "rollback", release=change.release)
     exit_unless(outcome.applied.result.is_healthy)
+
+
+def _ask_about_secrets(run: TaskRun, refusal: FormerSecrets) -> bool:
+    """Return whether the user wants the former secrets back, or else only the images. Raises the ``refusal``
+    if nobody answers."""
+    if run.options.yes or run.options.dry_run or not sys.stdin.isatty():
+        raise refusal
+    ways = "[a]ll, or only the [i]mages? [a/i/Neither]" if refusal.has_other_images else "[a]ll? [a/No]"
+    answer = prompt_line(f"{refusal.message}, which may no longer be valid. Take back {ways}")
+    if answer in ("a", "all"):
+        return True
+    if answer in ("i", "images") and refusal.has_other_images:
+        return False
+    raise refusal
 
 
 def _take_release_number(

@@ -72,8 +72,9 @@ LATER_MODULES = (
         "changed",
         "fetch-files": "only copy the files from which plain Compose has started the project, such as its "
         ".env, from the hosts into your folder; none of yours is overwritten",
-        "drop-settings": "go on although a running project loses variables that are not set here, or, when "
-        "it is taken over, ports or mounts that your files lack",
+        "drop-settings": "go on although a running project loses variables, env files or Compose files that "
+        "this run lacks, or, when it is taken over, ports or mounts",
+        "any-commit": "deploy this checkout although it lacks the commit that runs",
         "keep-releases": "how many releases the hosts keep from now on (at first: 3)",
         "profile": "also start the services of this profile; repeat the option for more",
         "pull": "pull all images again, unless their `pull_policy` forbids it, and build on the newest bases",

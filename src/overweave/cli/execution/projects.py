@@ -16,7 +16,12 @@ from overweave.core.model import Fleet
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import split_comma_list
 from overweave.inventory.compose.naming import NAME_VARIABLE, Naming, read_naming
-from overweave.inventory.compose.read import DEFAULT_FILES, find_project_files, read_project_name
+from overweave.inventory.compose.read import (
+    DEFAULT_FILES,
+    DEFAULT_OVERRIDES,
+    find_project_files,
+    read_project_name,
+)
 from overweave.inventory.compose.text import ComposeError
 
 from . import printed_commands
@@ -119,7 +124,17 @@ def choose_sources(fleet: Fleet, selection: Selection, *, warns: bool = True) ->
             Progress()("", f"warning: the inventory has no project {name}; taking {_format_files(naming)}")
         if naming.source not in fleet.compose:
             _compare_with_entry(fleet, name or naming.usual, naming, files_are_given=bool(selection.files))
-    return list(dict.fromkeys(_apply_options(*choice, selection) for choice in choices))
+    sources = (_apply_options(*choice, selection) for choice in choices)
+    return list(dict.fromkeys(_take_named_file(source, selection) for source in sources))
+
+
+def _take_named_file(source: ComposeSource, selection: Selection) -> ComposeSource:
+    """Return an entry of the inventory with the file that --compose names in place of the entry's folder,
+    which would add the override."""
+    files = [selection.files] if isinstance(selection.files, str) else selection.files or ()
+    named = (given.file for given in map(ComposeSource.parse, files) if given.file.is_file())
+    file = next((file for file in named if file.resolve() == _find_file(source)), None)
+    return replace(source, file=file) if file and source.file.is_dir() else source
 
 
 def list_all_sources(fleet: Fleet | None, files: Sequence[str] | None) -> list[ComposeSource]:
@@ -344,7 +359,11 @@ def _list_env_files(selection: Selection) -> list[Path]:
 
 def _format_files(naming: Naming) -> str:
     """Return a project's files as a value of --compose."""
-    return ":".join(map(os.path.relpath, (_find_file(naming.source), *naming.source.overrides)))
+    source = naming.source
+    # A folder also stands for its override.
+    has_override = source.file.is_dir() and any((source.file / name).is_file() for name in DEFAULT_OVERRIDES)
+    first = source.file if has_override and not source.overrides else _find_file(source)
+    return ":".join(map(os.path.relpath, (first, *source.overrides)))
 
 
 def _format_name_options(namings: Iterable[Naming]) -> str:

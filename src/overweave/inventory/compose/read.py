@@ -78,8 +78,10 @@ def find_project_files(source: ComposeSource, shell: Mapping[str, str] = os.envi
     defaults = _find_default_files(folder, variables)
     if first == folder and not defaults:
         raise ComposeError(f"{folder} has no {DEFAULT_FILES[0]}", hint="name the Compose file with --compose")
-    files = [*(defaults[:1] if first == folder else [first]), *source.overrides]
-    files = defaults if files == defaults[:1] else files
+    if first == folder:
+        files = [defaults[0], *source.overrides] if source.overrides else defaults
+    else:
+        files = [first, *source.overrides]
     if env_files == usual_env_files and files[0].parent != folder and not is_disabled:
         env_files = [*list_default_env_files(files[0].parent), *env_files]
     profiles = list(source.profiles) or split_comma_list(get_variable(variables, "COMPOSE_PROFILES") or "")

@@ -28,6 +28,7 @@ from overweave.projects.releases.history import (
     choose_images,
     choose_target,
     find_history,
+    get_attempt,
 )
 from overweave.projects.releases.moves import find_former_hosts
 from overweave.projects.survey.facts import States, find_placement, require_readable
@@ -37,9 +38,7 @@ from .lost_services import find_lost_service
 from .model import Change, Checkout, HostMark, Instructions, Kept, Networks
 
 NO_MIGRATION = "a rollback undoes no migration, and runs no job: the data stays as it is"
-FORMER_SETTINGS = (
-    "former settings return, too; after a rotated password, `--keep-settings` takes only the images"
-)
+FORMER_SETTINGS = "former settings return, too; `--keep-settings` takes only the images"
 
 
 class UpRequest(NamedTuple):
@@ -55,6 +54,7 @@ class UpRequest(NamedTuple):
     build_on: Sequence[str] = ()
     keep_releases: int = 0
     drop_settings: bool = False
+    any_commit: bool = False
     spread: bool = False
 
 
@@ -126,7 +126,7 @@ def _read_checkouts(fleet: Fleet, sources: Sequence[ComposeSource], request: UpR
     socket_users = parse_socket_users(request.fleet_socket, {b.name: b.services for _, b in read})
     return [
         Checkout(
-            source,
+            replace(source, takes_any_commit=source.takes_any_commit or request.any_commit),
             reading,
             replace(bundle, fleet_socket=source.fleet_socket, socket_option=socket_users.get(bundle.name)),
             forced=named.get(bundle.name, [*bundle.services]) if request.force_recreate else (),
@@ -145,10 +145,13 @@ def for_rollback(
     instructions: Instructions,
     *,
     keeps_settings: bool = False,
+    takes_secrets: bool = False,
 ) -> Change:
     """Return the change of a project, or of some services, to the release before, or to that with a
-    ``number``. One that ``keeps_settings`` takes only the images from there. Raises `UsageError`
-    and `Refused`."""
+    ``number``. One that ``keeps_settings`` takes only the images from there. Unless it ``takes_secrets``,
+    its plan is refused if one would change. Raises `UsageError` and `Refused`."""
+    if keeps_settings and takes_secrets:
+        raise UsageError("--keep-settings and --former-secrets contradict each other", hint="leave one out")
     name = _choose_project(survey.projects, services)
     states = survey.projects[name]
     history = find_history(states)
@@ -190,12 +193,15 @@ def for_rollback(
     # That is what `check` advises for a missing container, while the user's files are not what runs.
     target = target._replace(replaces_missing=not leaves_running)
     cause = Cause(ROLLBACK, release=number if services else target.number, services=services)
+    # A rollback that was cut off has had its answer.
+    is_resumed = any(get_attempt(history, service)["kind"] == ROLLBACK for service in history["unfinished"])
     return Change(
         cause if leaves_running and not keeps_settings else Cause(ROLLBACK),
         [Kept(name, states, target, places, left, source=survey.sources.get(name))],
         instructions,
         question=f"This returns {subject} to {goal}.",
         result=f"{subject} is back at {goal}",
+        guards_secrets=bool(leaves_running) and not (keeps_settings or takes_secrets or is_resumed),
         notes=notes,
     )
 

@@ -121,6 +121,7 @@ class Change:
     - ``staying``: the services that a drain is to leave where they are. Once the projects are read, ``stays``
       has the reason for each of them, and for those that are tied to them.
     - ``undoes_failure``: whether a failure is followed by the way back.
+    - ``guards_secrets``: whether it is refused if it would bring back former secrets.
     - ``may_adopt``: whether it may take over what plain Compose has started.
     - ``one_off``, ``pull``, ``builders``, ``kept_releases``, ``moves_tags_back``: see `Intent`.
     """
@@ -140,6 +141,7 @@ class Change:
     staying: Staying = field(default_factory=Staying)
     stays: Mapping[str, str] = field(default_factory=dict)
     undoes_failure: bool = True
+    guards_secrets: bool = False
     may_adopt: bool = True
     one_off: OneOffWish | None = None
     pull: bool = False

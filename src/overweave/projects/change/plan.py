@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.host_health import name_service
+from overweave.core.compose import ComposeSource
 from overweave.core.errors import Refused, collect_refusals, raise_refusals
 from overweave.core.findings import Severity, findings_to_refusals
 from overweave.core.frozen import frozen
@@ -49,6 +50,7 @@ from overweave.projects.planning.intent import Intent
 from overweave.projects.planning.lost_variables import refuse_lost_variables
 from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.planning.obstacles import find_double_claims, list_claims
+from overweave.projects.planning.opening_ports import describe_opening_ports
 from overweave.projects.planning.packing import Packer, list_guests
 from overweave.projects.planning.plan import plan_project
 from overweave.projects.planning.proxies import give_fleet_socket, require_fleet_socket
@@ -73,7 +75,9 @@ from .answers import read_choices, read_typed_members, read_typed_places
 from .data_questions import find_outlook, survey_mover, survey_rooms
 from .deployers import has_deployed_work
 from .former_builds import plan_translations, restore_former_builds, translate_records
+from .former_secrets import refuse_former_secrets
 from .model import Change, Checkout, Kept
+from .origins import compare_origin
 from .questions import compare_shipments, inspect_hosts, resolve_guests
 from .sources import leave_out_held, read_checkout, read_kept
 from .written_files import foresee_written_files, hold_back_writers
@@ -84,12 +88,16 @@ if TYPE_CHECKING:
 
 @frozen
 class Order:
-    """A project, and what the planner is to do with it. It ``is_second`` if the user has given it a name of
-    its own, so that it may look like another."""
+    """A project, and what the planner is to do with it. A kept one has no ``source``."""
 
     bundle: Bundle = field(repr=False)
     intent: Intent
-    is_second: bool = False
+    source: ComposeSource | None = None
+
+    @property
+    def is_second(self) -> bool:
+        """Whether the user has given it a name of its own, so that it may look like another."""
+        return bool(self.source and self.source.is_named_by_user)
 
 
 @frozen
@@ -194,7 +202,7 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> tuple
                 holds=project.source.holds,
                 drops_settings=project.drops_settings,
             )
-            orders.append(Order(bundle, intent, project.source.is_named_by_user))
+            orders.append(Order(bundle, intent, project.source))
         else:
             orders.append(Order(bundle, _aim_at_release(intent, project, bundle)))
     return change, orders
@@ -253,6 +261,10 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
         order, found = _inspect_without_held(session, change, given, engines, companions)
         if not change.may_adopt:
             require_taken_over(order.bundle.name, found, order.bundle.services)
+        if order.source:
+            survey_others = partial(_survey_others, session, found)
+            intent = compare_origin(session, order.source, order.bundle, found, order.intent, survey_others)
+            order = replace(order, intent=intent)
         bundle = restore_former_builds(order.bundle, found, pull=order.intent.pull)
         states = translate_records(bundle, found)
         translations += plan_translations(bundle, found, states)
@@ -281,6 +293,8 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
     with collect_refusals(refusals):
         packages = _plan_packages(compose, decided, installs=session.wanted.install_docker)
     raise_refusals(refusals)
+    if change.guards_secrets and (target := orders[0].intent.target):
+        raise_refusals([*refuse_former_secrets(projects[0], target, change.cause)])
     all_states = [state for project in projects for state in project.states.values()]
     lost = {host for project in projects for host in project.lost_hosts}
     preparation, changes = _join_plans(
@@ -379,7 +393,9 @@ def _plan_steps(
         decisions = decide_project(bundle, revised, decisions.intent, decisions.around)
         return _plan_steps(session, decisions, convoy, landings, adoption)
     raise_refusals([*refuse_lost_variables(packer, files, project.reasons)])
-    return _verify_archives(foresee_written_files(session, project, decisions, plan))
+    project = foresee_written_files(session, project, decisions, plan)
+    opening = describe_opening_ports(bundle, states, project.started)
+    return _verify_archives(replace(project, notes=[*project.notes, *opening]))
 
 
 def _verify_archives(project: ProjectPlan) -> ProjectPlan:
@@ -435,14 +451,20 @@ def list_unanswered(bundle: Bundle, states: States, choices: Choices) -> list[st
     return [choices.qualify(name) for name in sorted(writers) if not choices.gives_up_host(name)]
 
 
+def _survey_others(session: Session, states: States) -> dict[str, States]:
+    """Return the hosts' projects, if these states are those of a new one."""
+    if any(state.containers or state.record["placement"]["serial"] for state in states.values()):
+        return {}
+    able = [host for host, state in states.items() if state.machine]
+    return group_by_project(session.each(able, lambda host: survey_host(session, host)).all())
+
+
 def _find_namesake(
     session: Session, order: Order, states: States, neighbours: Collection[str]
 ) -> Namesake | None:
     """Look for a new project among the others on the hosts. It is meant to run beside those that the run or
     the inventory names, and beside any if the user has named it."""
-    able = [host for host, state in states.items() if state.machine]
-    others = group_by_project(session.each(able, lambda host: survey_host(session, host)).all())
-    listed = {*neighbours}
+    others, listed = _survey_others(session, states), {*neighbours}
     for source in session.wanted.compose:
         with contextlib.suppress(ComposeError):
             listed.add(read_project_name(source))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from overweave.agent.model.placement import Placement, ProjectRecord, RecordFields, list_started_variables
 from overweave.agent.project.one_offs.requests import remove_one_offs
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
@@ -44,6 +45,12 @@ def require_all_hosts(name: str, states: States, option: str) -> None:
         )
 
 
+def _mark_down(host: str, record: ProjectRecord, placement: Placement, *, volumes: bool) -> RecordFields:
+    """Return a host's record of a project that is down. Its data still needs the former passwords."""
+    variables = {} if volumes else list_started_variables(record)
+    return {"placement": placement, "host": host, "started": {}, "down_variables": variables}
+
+
 def plan_down(
     name: str, states: States, *, volumes: bool, with_one_offs: bool = True, has_all_hosts: bool = True
 ) -> Iterator[Stage]:
@@ -63,8 +70,8 @@ def plan_down(
         yield Stage(
             "placement",
             tuple(
-                RecordPlacement(host, why, project, {"placement": placement, "host": host, "started": {}})
-                for host in recorded
+                RecordPlacement(host, why, project, _mark_down(host, record, placement, volumes=volumes))
+                for host, record in recorded.items()
             ),
         )
     removals = []

@@ -15,6 +15,7 @@ from overweave.projects.data.choices import Choices
 from overweave.projects.data.views import Volumes
 from overweave.projects.hosts.placement import Wishes
 from overweave.projects.releases.history import Target
+from overweave.projects.releases.origins import ProjectInputs
 from overweave.projects.steps.services import WAIT_SECONDS
 
 DRAIN_SECONDS = 5.0
@@ -77,6 +78,8 @@ class Intent:
     - ``kept_releases``: 0 keeps the number that the hosts have.
     - ``watch``: the seconds that replace each service's `monitor`. With 0, no container gets a second look.
     - ``has_deployed_work``: the user's checkout has all that is deployed, whoever has deployed it.
+    - ``inputs``: the files that the run reads there. It ``has_other_inputs`` than the current release, and
+      ``lacks_env_file`` if one of that release is missing, and was not deleted.
     """
 
     wishes: Wishes = field(default_factory=dict)
@@ -108,6 +111,9 @@ class Intent:
     watch: float | None = None
     cause: Cause = field(default_factory=Cause)
     has_deployed_work: bool = False
+    inputs: ProjectInputs = field(default_factory=ProjectInputs)
+    has_other_inputs: bool = False
+    lacks_env_file: bool = False
     who: str = ""
     time: float = 0
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from overweave.agent.model.placement import ADOPTED_SETTINGS, Started
+from overweave.agent.model.placement import list_started_variables
 from overweave.agent.model.shipping import REPLACE, WRITE
 from overweave.core.errors import Refused
 from overweave.core.printable import to_safe_line
@@ -37,14 +37,12 @@ def refuse_lost_variables(
     lost: dict[str, set[str]] = {}
     for name in sorted({name for name, _ in starts}):
         for host in states.keys() & files.keys() & {*find_placement(states)["services"].get(name, ())}:
-            started = states[host].record["started"].get(name)
-            if not started or started["settings"].startswith(ADOPTED_SETTINGS):
-                continue
-            service, unset = bundle.services[name], _find_unset(bundle, name, started)
+            before = list_started_variables(states[host].record).get(name, {})
+            service, unset = bundle.services[name], _find_unset(bundle, name, before)
             keys = unset & bundle.variables.emptied
             # A variable with a default counts only if the whole env file is missing, since taking its line
             # out is how users return to the default.
-            if is_other_checkout and not bundle.variables.env_files:
+            if intent.lacks_env_file or (is_other_checkout and not bundle.variables.env_files):
                 # A digest also covers the line under `environment:`, which may have got another default.
                 is_edited = _is_edited(bundle, service, packer.shipments[host], files[host])
                 keys |= unset - service.environment.keys() if is_edited else unset
@@ -63,10 +61,10 @@ def refuse_lost_variables(
         )
 
 
-def _find_unset(bundle: Bundle, name: str, started: Started) -> set[str]:
+def _find_unset(bundle: Bundle, name: str, before: Mapping[str, str]) -> set[str]:
     """Return the variables that a service uses and that are not set, if it was started with something else.
     One that was empty loses nothing."""
-    service, variables, before = bundle.services[name], bundle.variables, started.get("variables", {})
+    service, variables = bundle.services[name], bundle.variables
     used = before.keys() & {*service.used_variables, *variables.common}
     return {
         key

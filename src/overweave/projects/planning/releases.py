@@ -84,7 +84,8 @@ def _is_history_outdated(decided: Decisions, placed: Collection[str]) -> bool:
         versions = (version for name, version in history["running"].items() if name in decided.hosts)
         if any(content.startswith(":") for content in collect_image_contents(versions)):
             return True
-        return bool(history["serial"]) and intent.kept_releases not in (0, history["limit"])
+        has_other_limit = intent.kept_releases not in (0, history["limit"])
+        return bool(history["serial"]) and (has_other_limit or intent.has_other_inputs)
     running = {name: version for name, version in history["running"].items() if name in target.versions}
     return target.number != history["current"] or bool(compare_versions(running, target.versions))
 
@@ -129,6 +130,7 @@ def _make_end(decided: Decisions, placed: Collection[str]) -> EndRelease:
         subjects=_describe_subjects(decided, bundle, {}),
         author=Author(intent.time, intent.who),
         folder=bundle.path,
+        inputs=intent.inputs,
         limit=intent.kept_releases,
     )
 

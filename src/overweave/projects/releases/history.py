@@ -12,6 +12,7 @@ from overweave.agent.model.releases import (
     UP,
     Attempt,
     History,
+    Origin,
     Release,
     Version,
     compare_versions,
@@ -76,7 +77,9 @@ def list_equal_snapshots(history: History, service: str, version: Version) -> li
     return list(dict.fromkeys((version["snapshot"], *sorted(same, reverse=True))))
 
 
-def add_release(history: History, running: dict[str, Version], author: Author) -> History:
+def add_release(
+    history: History, running: dict[str, Version], author: Author, origin: Origin | None = None
+) -> History:
     """Return the history after an `up` that has left these versions running."""
     history = deepcopy(history)
     if changes := compare_versions(history["running"], running):
@@ -86,6 +89,8 @@ def add_release(history: History, running: dict[str, Version], author: Author) -
         if not compare_versions(release["versions"], running):
             # A service may have moved, and only the new snapshot is on its present host.
             release["versions"] = running
+        if origin:
+            release["origin"] = origin
     return history | {"running": running, "releases": _prune_releases(history), "has_returned": False}
 
 

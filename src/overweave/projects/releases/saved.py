@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
+import tempfile
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -81,6 +82,26 @@ def ask_for_snapshots(session: Session, project: str, number: int) -> Snapshots:
     remote = RemoteProject(project)
     found = session.each(session.fleet.names, lambda host: remote.call(session, host, read_snapshot, number))
     return {host: snapshot for host, snapshot in found.all().items() if snapshot}
+
+
+def fetch_compose_file_names(session: Session, project: str, number: int) -> list[str]:
+    """Return the user's Compose files in a snapshot, by their paths from the project; none if it is lost."""
+    with (
+        tempfile.TemporaryDirectory() as work,
+        translate_parse_errors("a saved release can't be read", host=""),
+    ):
+        for host, snapshot in ask_for_snapshots(session, project, number).items():
+            signature = list_saved_files(snapshot)[ENV_FILE].signature
+            _fetch_contents(session, RemoteProject(project), host, [signature], Path(work))
+            if (env_file := Path(work, signature)).exists():
+                return _list_compose_files(env_file)
+    return []
+
+
+def _list_compose_files(env_file: Path) -> list[str]:
+    """Return the user's Compose files that a host's .env names."""
+    listed = str(read_variables([env_file], {})["COMPOSE_FILE"]).split(":")
+    return [ORIGINALS.get(name, name) for name in listed if name != OVERRIDE_FILE]
 
 
 def fetch_snapshot(session: Session, project: str, snapshots: Snapshots, work: Path) -> SavedProject:
@@ -205,6 +226,5 @@ def _merge_env_files(paths: list[Path]) -> str:
     known = {*real.values()}
     lines = [text for (text, _), name in statements.items() if name not in known]
     lines += (text for (text, _), name in real.items() if name != "COMPOSE_FILE")
-    listed = str(read_variables(paths[:1], {})["COMPOSE_FILE"]).split(":")
-    files = ":".join(ORIGINALS.get(name, name) for name in listed if name != OVERRIDE_FILE)
+    files = ":".join(_list_compose_files(paths[0]))
     return "".join(f"{line}\n" for line in (*lines, f"COMPOSE_FILE={quote_value(files)}"))

@@ -20,13 +20,13 @@ from overweave.agent.project.releases.kept_files import receive_snapshot
 from overweave.agent.project.releases.retention import read_history, update_history
 from overweave.agent.project.releases.snapshots import save_snapshot
 from overweave.core.frozen import frozen
-from overweave.projects.reading.git import describe_commit
 from overweave.projects.shipping.shipment import Shipment
 from overweave.projects.steps.base import ProjectStep
 from overweave.remote.steps.context import StepContext
 
 from .adopted import AdoptedRelease
 from .history import Author, Target, add_adopted_versions, add_release, choose_newest, record_return
+from .origins import ProjectInputs, trace_origin
 
 PLAIN_COMPOSE = "plain Compose"
 """The author of the release before an adoption."""
@@ -168,19 +168,25 @@ class EndRelease(ReleaseStep):
 
 @frozen
 class AddRelease(EndRelease):
-    """Make a release of what the ``subjects`` run now, from ``folder``. A ``limit`` of 0 keeps the former."""
+    """Make a release of what the ``subjects`` run now, from the ``inputs`` in ``folder``. A ``limit`` of 0
+    keeps the former."""
 
     subjects: Subjects = field(repr=False)
     author: Author
     folder: str
+    inputs: ProjectInputs
     limit: int
 
     def run(self, context: StepContext) -> None:
         history = self._read_history(context)
         history["limit"] = self.limit or history["limit"]
         versions = self._take_snapshot(context, _choose_snapshot_number(history), self.subjects)
-        author = self.author._replace(commit=describe_commit(self.folder))
-        self._close_history(context, add_release(history, self._list_staying(history) | versions, author))
+        origin = trace_origin(self.folder, self.inputs)
+        author, running = (
+            self.author._replace(commit=origin["commit"]),
+            self._list_staying(history) | versions,
+        )
+        self._close_history(context, add_release(history, running, author, origin))
 
 
 @frozen
