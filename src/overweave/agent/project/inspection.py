@@ -17,6 +17,7 @@ from overweave.agent.model.needs import Inputs, Needs, Ports
 from overweave.agent.model.placement import ProjectRecord
 from overweave.agent.model.reliance import Reliance
 from overweave.agent.model.visits import VisitOrder
+from overweave.agent.model.volumes import VolumeReport
 from overweave.agent.project.addresses.requests import survey_addresses
 from overweave.agent.project.base.host_project import ENVIRONMENT, HostProject
 from overweave.agent.project.base.records import read_drain
@@ -38,6 +39,7 @@ from overweave.agent.project.containers.reliance import inspect_reliance
 from overweave.agent.project.data.adopted_mounts import WantedMounts, adopt_mounts
 from overweave.agent.project.data.contents import DataReport
 from overweave.agent.project.data.reports import WantedData, inspect_all_data, observe_own_data
+from overweave.agent.project.data.volumes import survey_volumes
 from overweave.agent.project.health.fillers import name_filling_volume
 from overweave.agent.project.health.observer import HealthObserver
 from overweave.agent.project.images.identity import inspect_image
@@ -74,6 +76,7 @@ class ProjectReport(NeedsReport):
     inputs: dict[str, str]
     named_images: dict[str, str]
     conflicts: list[tuple[str, str, str]]
+    volumes: dict[str, VolumeReport]
     differences: Mapping[str, Sequence[Sequence[Any]]]
     machine: str
     proxy_exemptions: list[str] | None
@@ -135,6 +138,7 @@ def inspect_project(
     entries = list_entries(project.engine, project.name)
     complete_shapes(project, mounts["keys"])
     conflicts = adopt_mounts(project, entries, mounts)
+    volumes = survey_volumes(project, data["volumes"])
     states = inspect_all_data(project, data)
     observe_own_data(project, states)
     images = [*images, *(tag for _, tag in record["kept_images"].values())]
@@ -149,6 +153,7 @@ def inspect_project(
         "inputs": {name: digest_inputs(project, **arguments) for name, arguments in inputs.items()},
         "named_images": {get_label(entry, "service"): _read_image_name(project, entry) for entry in entries},
         "conflicts": conflicts,
+        "volumes": volumes,
         "differences": compare_project(project),
         "machine": os.uname().machine,
         "proxy_exemptions": read_proxy_exemptions(ENVIRONMENT["HOME"]),

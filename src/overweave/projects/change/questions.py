@@ -19,6 +19,7 @@ from overweave.agent.project.files.shipping import compare_files
 from overweave.agent.project.inspection import inspect_project
 from overweave.core.grouping import group_by_key
 from overweave.fleet.session import Session
+from overweave.projects.data.volumes import describe_volumes
 from overweave.projects.planning.files import FileChanges
 from overweave.projects.planning.held import Definitions
 from overweave.projects.planning.intent import Intent
@@ -78,7 +79,10 @@ def inspect_hosts(
                     inspect_project,
                     mounts=mounts,
                     data=WantedData(
-                        kinds=_describe_storage(bundle), expected=expected, companions=companions
+                        kinds=_describe_storage(bundle),
+                        expected=expected,
+                        companions=companions,
+                        volumes=describe_volumes(bundle),
                     ),
                     images=images,
                     inputs={name: service.input_arguments for name, service in services.items()},

@@ -140,7 +140,7 @@ class ServiceReader:
                 [definition.body for definition in body["definitions"]],
                 list_signatures(inputs),
                 values,
-                [mount.key for mount in mounts.values()],
+                [mount.source_key for mount in mounts.values()],
                 networks,
             ),
             content=self.variables.compute_digest(inline_content, sorted(attached)),

@@ -31,6 +31,7 @@ from overweave.remote.facts.installed.projects import merge_placements
 from .remote import RemoteProject
 
 if TYPE_CHECKING:
+    from overweave.agent.model.volumes import VolumeReport
     from overweave.agent.project.data.contents import DataReport
     from overweave.agent.project.inspection import ProjectReport
     from overweave.remote.steps.context import StepContext
@@ -104,6 +105,7 @@ class HostState:
     - ``definitions``: the host's files as Compose resolves them, if the run has unselected services.
     - ``named_images``: the name by which each service's containers got their image.
     - ``conflicts``: the service, source and target of each writable mount that an adoption would lose.
+    - ``volumes``: how Docker's volumes compare with the files, by name.
     - ``proxy_exemptions``: its `noProxy`; None if Compose gives its containers no HTTP proxy.
     - ``differences``: how each container is not what it should be, by its name.
     - ``addresses``: those on the project's networks.
@@ -128,6 +130,7 @@ class HostState:
     definitions: Mapping[str, Any] = field(default_factory=dict, repr=False)
     named_images: Mapping[str, str] = field(default_factory=dict)
     conflicts: Iterable[tuple[str, str, str]] = ()
+    volumes: Mapping[str, VolumeReport] = field(default_factory=dict)
     differences: Mapping[str, Sequence[Difference]] = field(default_factory=dict)
     machine: str = ""
     proxy_exemptions: Sequence[str] | None = None

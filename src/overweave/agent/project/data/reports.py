@@ -10,6 +10,7 @@ from overweave.agent.model.data_keys import parse_key
 from overweave.agent.model.mount_paths import is_anonymous, locate_mount
 from overweave.agent.model.placement import LEFT, ProjectRecord
 from overweave.agent.model.shipping import WRITABLE
+from overweave.agent.model.volumes import WantedVolume
 from overweave.agent.project.base.frames import NEED, read_chunks, send_frame
 from overweave.agent.project.base.host_project import HostProject
 
@@ -27,11 +28,13 @@ class WantedData(TypedDict):
     - ``kinds``: the kind of scope for each key.
     - ``expected``: the keys whose services the user places here.
     - ``companions``: see `inspect_data`.
+    - ``volumes``: by name.
     """
 
     kinds: Mapping[str, str]
     expected: Sequence[str]
     companions: Sequence[str]
+    volumes: Mapping[str, WantedVolume]
 
 
 class _UserFiles:
