@@ -14,10 +14,10 @@ VERSION = "2.40.3"
 OPTIONS = {
     "version": "--short",
     "config": "--format= --services --no-consistency",
-    "up": "--detach|-d --no-start --no-build --pull= --no-deps --no-recreate --force-recreate --scale=",
+    "up": "--detach|-d --no-start --no-build --pull= --no-deps --no-recreate --force-recreate --scale= -t=",
     "start": "",
-    "restart": "--no-deps",
-    "stop": "",
+    "restart": "--no-deps -t=",
+    "stop": "-t=",
     "run": f"--rm --no-deps --name= --pull= --entrypoint= {EXEC_OPTIONS}",
 }
 

@@ -90,6 +90,10 @@ class HostProject:
     folder, and plain in the user's files, if the request knows those."""
 
     unbound_volumes: Sequence[str] = ()
+    stop_seconds: int | None = None
+    """How long each container has before it is killed, in place of its own time; negative for no limit."""
+    data_stop_seconds = 0
+    """How long a container with data has at least, unless there are `stop_seconds`."""
 
     def __init__(self, name: str, engine: EngineClient | None = None) -> None:
         self.name = name
