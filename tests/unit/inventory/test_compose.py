@@ -133,7 +133,7 @@ def write_files(parent, files, encoding="utf-8", newline=None):
         path = parent / "My Shop" / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text, encoding, newline=newline)
-    return ComposeSource(parent / "My Shop" / MAIN)
+    return ComposeSource(parent / "My Shop" / ("" if MAIN in files else MAIN))
 
 
 def describe_networks(source):
