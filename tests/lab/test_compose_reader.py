@@ -126,7 +126,7 @@ def test_own_reader_agrees_with_compose(tmp_path):
     program = ensure_engine_image(CURRENT, print).rootfs / PLUGIN.lstrip("/")
     for number, files in enumerate(PROJECTS):
         source = write_files(tmp_path / str(number), files)
-        folder = source.file.parent
+        folder = source.folder
         bundle, project = read_bundle(source, ["host1"]), ask_compose(program, folder)
         # Compose's answer is a Compose file in which nothing is left to resolve.
         resolved = write_files(tmp_path / f"{number} resolved", {MAIN: json.dumps(project)})
@@ -196,7 +196,7 @@ def test_generated_secrets_are_hidden_as_compose_resolves_them(tmp_path, monkeyp
         "GraphDriver": {"Data": {"UpperDir": str(tmp_path)}},
         "Mounts": [],
     }
-    witnessed = ask_compose(program, source.file.parent, shell)["services"]["witness"]["environment"]
+    witnessed = ask_compose(program, source.folder, shell)["services"]["witness"]["environment"]
     values = [witnessed[name].replace("$$", "$") for name in names]
     assert values[: len(shell)] == list(shell.values())
     printed = [part for value in values for part in (value, json.dumps(value), *value.splitlines())]

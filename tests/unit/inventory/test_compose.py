@@ -158,7 +158,7 @@ def test_files_saved_on_windows_give_the_same_networks(tmp_path, encoding):
 
 def test_inventory_gives_the_name_overrides_env_files_and_profiles(tmp_path):
     files = {MAIN: APP, OVERRIDE: "?", "s.yml": "networks: {default: {internal: $ON}}", "s.env": "ON=yes"}
-    folder = write_files(tmp_path, files).file.parent
+    folder = write_files(tmp_path, files).folder
     entry = {"file": str(folder), "project": "staging", "profiles": ["p"]}
     entry |= {"overrides": [f"{folder}/s.yml"], "env_files": [f"{folder}/s.env"]}
     (source,) = parse_fleet(json.dumps({"hosts": ["a"], "compose": [entry]})).compose
@@ -247,7 +247,7 @@ def test_env_file_may_be_latin_1_and_can_be_disabled(tmp_path, monkeypatch):
 
 def test_one_option_names_a_file_with_its_override(tmp_path, monkeypatch):
     source = write_files(tmp_path, {MAIN: APP, "env/prod.yaml": ON_BACK + "networks: {back: }"})
-    monkeypatch.chdir(source.file.parent)
+    monkeypatch.chdir(source.folder)
     assert describe_networks(ComposeSource.parse(f"{MAIN}:env/prod.yaml")) == ["myshop_back"]
 
 
@@ -311,7 +311,7 @@ def test_two_files_of_one_project_are_refused(tmp_path):
     source = write_files(tmp_path, {MAIN: APP, "more.yml": APP})
     assert len(read_projects([source, source], ["a"])) == 1
     with pytest.raises(ComposeError, match="another file is the project myshop"):
-        read_projects([source, ComposeSource(source.file.with_name("more.yml"))], ["a"])
+        read_projects([source, ComposeSource(source.folder / "more.yml")], ["a"])
 
 
 WORDS = st.sampled_from(

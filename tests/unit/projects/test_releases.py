@@ -206,7 +206,7 @@ def test_named_service_brings_what_it_needs_and_leaves_the_others_unread(tmp_pat
 def test_saved_release_can_name_no_file_of_this_machine(tmp_path, path):
     source = write_files(tmp_path / "saved", {MAIN: f"services: {{a: {{image: x, volumes: ['{path}:/a']}}}}"})
     (tmp_path / "private").write_text("key")
-    (source.file.parent / "link").symlink_to(tmp_path / "private")
+    (source.folder / "link").symlink_to(tmp_path / "private")
     with pytest.raises(UsageError, match="which is outside it"):
         read_bundle(source, ["a"], Reading(saved=SavedFiles(tmp_path / "saved", {})))
 
