@@ -25,7 +25,13 @@ class AdoptedVersion(TypedDict, total=False):
     adopted: list[str]
 
 
-class Version(AdoptedVersion):
+class VersionVolumes(TypedDict, total=False):
+    """``volumes`` is a digest of what a service's volumes are created with; missing or "" if unknown."""
+
+    volumes: str
+
+
+class Version(AdoptedVersion, VersionVolumes):
     """What a service has run with.
 
     - ``snapshot``: the number under which its hosts have saved their files.
@@ -198,6 +204,8 @@ def describe_change(before: Version | None, after: Version | None) -> str:
         "image": before["images"] != after["images"],
         "adopted" if "adopted" in before else "settings": before["settings"] != after["settings"],
         "files": before["files"] != after["files"],
+        "volumes": before["settings"] == after["settings"]
+        and len({before.get("volumes", ""), after.get("volumes", "")} - {""}) > 1,
     }
     return ", ".join(word for word, differs in differences.items() if differs)
 

@@ -37,7 +37,7 @@ class Subjects:
     """The services of which a snapshot is taken.
 
     - ``mounted``: the images that each one mounts; ``names`` has all the project's images.
-    - ``sources``: each one's `Version.sources`.
+    - ``sources``, ``volumes``: each one's `Version.sources` and `Version.volumes`.
     - ``shipments``: each host's files, if they are not those that it has in the project's folder.
     """
 
@@ -46,6 +46,7 @@ class Subjects:
     names: Sequence[str] = ()
     sources: Mapping[str, str] = field(default_factory=dict)
     shipments: Mapping[str, Shipment] = field(default_factory=dict)
+    volumes: Mapping[str, str] = field(default_factory=dict)
 
 
 def _choose_snapshot_number(history: History) -> int:
@@ -91,6 +92,7 @@ class ReleaseStep(ProjectStep):
                     settings=parts["settings"],
                     files=parts["files"],
                     sources=subjects.sources.get(name, ""),
+                    volumes=subjects.volumes.get(name, ""),
                     images={},
                     names=list(subjects.names),
                     hosts=[],
