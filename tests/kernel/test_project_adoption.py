@@ -8,6 +8,7 @@ import pytest
 from tests.kernel.project_fleet import tool
 from tests.kernel.test_project_data import Shop
 
+from overweave.core.compose import ComposeSource
 from overweave.core.errors import Interrupted, OverweaveError, Refused
 from overweave.projects.adoption.host_files import fetch_origin_files
 from overweave.projects.releases.history import find_history
@@ -92,6 +93,14 @@ def test_variable_that_falls_back_to_a_default_is_refused_while_the_hosts_file_i
     text = (shop.folder / "compose.yaml").read_text()
     (shop.folder / "compose.yaml").write_text(text.replace("{PASSWORD}", "{PASSWORD:-dev}"))
     assert "db changes the variable PASSWORD" in shop.refuse()
+
+
+def test_adoption_from_a_named_file_is_told_to_name_the_override_too(shop, monkeypatch):
+    shop.start_by_hand().fetch()
+    monkeypatch.chdir(shop.folder)
+    with pytest.raises(Refused) as raised:
+        tool.run_command(tool.open_session(shop.hosts), ComposeSource(shop.folder / "compose.yaml"), ["up"])
+    assert "`--compose compose.yaml:compose.override.yaml` reads the files" in raised.value.hint
 
 
 def test_values_are_compared_as_the_hosts_compose_reads_them(shop):

@@ -7,7 +7,7 @@ import json
 import os
 import re
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -47,12 +47,18 @@ class Origin(NamedTuple):
         path = os.path.normpath(path)
         return os.path.relpath(path, self.folder) if is_within(path, self.folder) else os.path.basename(path)
 
-    def list_options(self, folder: Path, renamed: Mapping[str, str]) -> list[str]:
+    def list_options(
+        self, folder: Path, renamed: Mapping[str, str], read: Collection[str] | None = None
+    ) -> list[str]:
         """Return the options with which `up` reads in a ``folder`` what Compose has read; none if it does so
-        anyway. ``renamed`` has the files that have other names there."""
+        anyway. ``renamed`` has the files with other names there, and ``read`` those of the present run."""
         files = [renamed.get(path) or self.name_file(path) for path in self.files]
         env_files = [renamed.get(path) or self.name_file(path) for path in self.env_files]
         is_usual = files[0] in DEFAULT_FILES and {*files[1:]} <= {*DEFAULT_OVERRIDES} if files else True
+        # A folder stands for its override, too, and a named file does not.
+        overrides = {name for name in DEFAULT_OVERRIDES if (folder / name).is_file()}
+        if files and (bool(overrides) > bool(files[1:]) or (read and overrides & {*files} - {*read})):
+            is_usual = False
         options = (
             [] if is_usual else ["--compose", ":".join(os.path.relpath(folder / name) for name in files)]
         )

@@ -189,7 +189,10 @@ def _list_host_only(
         local = folder / (bundle.files[0] if file.is_main else file.name)
         if not any(map(file.is_at, used)):
             yield HostOnlyFile(
-                host, file.path, is_read=local in used, options=(*origin.list_options(folder, {}),)
+                host,
+                file.path,
+                is_read=local in used,
+                options=(*origin.list_options(folder, {}, bundle.files),),
             )
 
 
