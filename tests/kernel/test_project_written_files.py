@@ -7,8 +7,8 @@ from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.compose_files import DockerError
 from tests.kernel.test_project_data import Shop
 
-from overweave.core.errors import OverweaveError
-from overweave.projects.data.listing import plan_pruning
+from overweave.core.errors import OverweaveError, Refused
+from overweave.projects.data.listing import discard_copies, plan_pruning
 
 pytestmark = pytest.mark.kernel
 NOTES = {"/app/notes.sqlite": "rows"}
@@ -155,15 +155,40 @@ def test_spread_leaves_it_and_moves_another(shop, replicas):
     assert not shop.type("up --spread").plan
 
 
-@pytest.mark.parametrize("command", ["drain a", "up --place=app=b"])
-def test_files_stay_on_the_host_that_is_left_until_a_prune(shop, command):
+@pytest.mark.parametrize(
+    "command", ["drain a", "up --place=app=b --start-empty=app", "up --place=app=b --leave-data"]
+)
+def test_files_stay_on_the_host_that_is_left_until_they_are_discarded(shop, command):
     shop.begin(NOTES | SCRATCH)
     (project,) = shop.type(command).planned.projects
     assert any("/app/notes.sqlite" in note for note in project.notes)
     assert not shop.a.engine.containers
     assert shop.list_rescued() == [("a", NOTES)]
-    tool.run_steps(shop.hosts, plan_pruning(tool.list_data_rows(shop.hosts)).steps)
+    rows = tool.list_data_rows(shop.hosts)
+    assert not plan_pruning(rows)
+    tool.run_steps(shop.hosts, plan_pruning(discard_copies(rows, [rows[0].address])).steps)
     assert not shop.a.engine.volumes
+
+
+@pytest.mark.parametrize(
+    "command", ["up --place=app=b", "up --place=app=b --move-data", "drain a --place=app=b"]
+)
+def test_placement_that_would_start_without_the_files_is_refused(shop, command):
+    before = shop.begin()
+    with pytest.raises(Refused, match=r"/app/notes\.sqlite .* would start on b without them") as raised:
+        shop.type(command)
+    assert [(c, c.is_running) for c in shop.list_apps()] == [(before[0], True)]
+    shop.type(f"{command} {raised.value.hint.split('`')[5]}")
+    assert shop.list_rescued() == [("a", NOTES)]
+
+
+def test_way_on_without_the_files_still_moves_the_volume(shop):
+    shop.start()
+    shop.find(shop.c).written |= NOTES
+    with pytest.raises(Refused) as raised:
+        shop.type(command := "up --place=db=b --move-data")
+    shop.type(f"{command} {raised.value.hint.split('`')[5]}")
+    assert (shop.list_databases(), shop.list_rescued()) == ({"b": ["row"]}, [("c", NOTES)])
 
 
 def test_end_of_a_drain_brings_the_files_back_and_rescues_the_newer_ones(shop):
@@ -177,7 +202,7 @@ def test_end_of_a_drain_brings_the_files_back_and_rescues_the_newer_ones(shop):
 
 def test_old_files_return_neither_with_a_placement_nor_after_a_later_drain(shop):
     shop.begin()
-    for command in ("up --place=app=b", "up --place=app=a", "drain a", "drain a --undo"):
+    for command in ("up --place=app=b --leave-data", "up --place=app=a", "drain a", "drain a --undo"):
         shop.type(command)
         assert [c.written for c in shop.list_apps()] == [{}]
     assert shop.list_rescued() == [("a", NOTES)]
@@ -187,7 +212,7 @@ def test_failed_move_returns_with_the_files(shop):
     shop.begin()
     shop.b.engine.fails_to_start = True
     with pytest.raises(OverweaveError, match="back at release 1"):
-        shop.type("up --place=app=b")
+        shop.type("up --place=app=b --leave-data")
     assert [(c.is_running, c.written) for c in shop.list_apps()] == [(True, NOTES)]
 
 
@@ -236,7 +261,7 @@ def test_container_that_an_adoption_recreates_keeps_its_files(shop):
 
 def test_down_keeps_nothing_of_a_container_and_with_volumes_nothing_that_was_rescued(shop):
     shop.begin()
-    shop.type("up --place=app=b")
+    shop.type("up --place=app=b --leave-data")
     shop.list_apps()[0].written |= NOTES
     tool.run_steps(shop.hosts, tool.list_down_steps(shop.hosts))
     assert shop.list_rescued() == [("a", NOTES)]

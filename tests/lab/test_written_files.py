@@ -98,6 +98,8 @@ def test_written_files_outlast_an_edit_a_mending_a_spread_and_a_drain(tmp_path, 
         assert shop.on(3, f"cat {row['path']}/app/notes.sqlite") == "newer\n"
         assert "is the only copy of what app had written" in " ".join(shop.fab("data").ok().out.split())
         shop.fab("data", "--prune", "--yes").ok()
+        assert list_rescued(shop)
+        shop.fab("data", "--prune", "--discard", f"{row['host']}:{row['path']}", "--yes").ok()
         assert not any(shop.on(number, "docker volume ls -qf name=shop_") for number in (1, 2, 3))
 
 

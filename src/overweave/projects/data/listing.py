@@ -41,6 +41,7 @@ STATE_NAMES = {
 LAST_TRACE = "it is a part of data that was given up since, and may be the best that is left of that"
 MOVE_UNFINISHED = "a move is unfinished"
 ONLY_COPY = "the data in use was not copied from it"
+ONLY_RESCUE = "no container has these files any more"
 REPLACED_FILES = "it has the host's own files, as they were before `up` replaced them"
 
 
@@ -145,8 +146,8 @@ def _describe_rescue(project: str, host: str, rescue: RescueReport) -> DataRow:
         rescue["path"],
         rescue["size"],
         RESCUED,
-        kept_because=f"it is needed by {rescue['needed_by']}" if rescue["needed_by"] else "",
-        can_be_discarded=False,
+        kept_because=f"it is needed by {rescue['needed_by']}" if rescue["needed_by"] else ONLY_RESCUE,
+        can_be_discarded=not rescue["needed_by"],
         fingerprint="",
         current_until=rescue["time"],
     )
