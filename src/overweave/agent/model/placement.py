@@ -119,6 +119,7 @@ class Placement(TypedDict):
       and the ``non_members``, except for the ``told_members``, which an option has.
     - ``member_numbers``: by host, for each service with members on several. Those on the hosts in
       ``named_members`` have the names that go with their numbers.
+    - ``host_names``: by service and host, the host name that its container has from a predecessor.
     - ``detour_clients``, ``detour_exceptions``: what the inventory lists under `detours`.
     - ``detoured``: the services whose detours a plan has named. Earlier releases named none.
     - ``declines_holds``, ``hold_exceptions``: what the inventory says under `holds`.
@@ -150,6 +151,7 @@ class Placement(TypedDict):
     told_members: list[str]
     member_numbers: dict[str, dict[str, int]]
     named_members: dict[str, list[str]]
+    host_names: dict[str, dict[str, str]]
     detour_clients: list[str]
     detour_exceptions: list[str]
     detoured: list[str]

@@ -38,6 +38,7 @@ def make_empty_record() -> ProjectRecord:
         told_members=[],
         member_numbers={},
         named_members={},
+        host_names={},
         detour_clients=[],
         detour_exceptions=[],
         detoured=[],

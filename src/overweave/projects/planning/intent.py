@@ -68,6 +68,7 @@ class Intent:
     - ``target``: the kept versions that the services get, without any job; None for the user's files.
     - ``one_off``: the run only prepares this container, and starts nothing.
     - ``forced``: the services that are recreated even if nothing has changed.
+    - ``renewed``: each service and host whose container a first plan replaces. It passes its host name on.
     - ``stopped``: the services that get containers on a new host, and don't start.
     - ``volumes``: those of the images that this run has pulled or built already.
     - ``macs``: the `Adoption.macs` from before this run has moved the containers to other networks.
@@ -96,6 +97,7 @@ class Intent:
     restore: Restore | None = None
     one_off: OneOffWish | None = None
     forced: Collection[str] = ()
+    renewed: Collection[tuple[str, str]] = ()
     stopped: Collection[str] = ()
     volumes: Volumes = field(default_factory=dict)
     macs: Mapping[tuple[str, str], Mapping[str, str]] = field(default_factory=dict)

@@ -22,6 +22,7 @@ from overweave.projects.shipping.shipment import Shipment
 
 from .decisions import Decisions
 from .held import Definitions, hold_services
+from .host_names import HostNames
 from .member_names import MemberNames
 
 
@@ -47,14 +48,18 @@ def pack_part(decisions: Decisions, part: Bundle, host: str) -> Shipment:
     return pack_services(
         part,
         names,
-        _foresee_record(decisions, host),
+        _foresee_record(decisions, host, HostNames(decisions)),
         decisions.data.name_volumes(host, names),
         member_names=MemberNames(decisions).list_names(host),
     )
 
 
-def _foresee_record(decisions: Decisions, host: str) -> ProjectRecord:
-    return decisions.states[host].record | {"kept_images": decisions.images.tags[host]}
+def _foresee_record(decisions: Decisions, host: str, names: HostNames) -> ProjectRecord:
+    """Return a host's record with what its override has after the run. The container of `run` gets no
+    other's host name."""
+    record = decisions.states[host].record
+    placement = record["placement"] | {"host_names": {} if decisions.intent.one_off else names.names}
+    return record | {"host": host, "placement": placement, "kept_images": decisions.images.tags[host]}
 
 
 @frozen
@@ -67,6 +72,10 @@ class Packer:
     @cached_property
     def member_names(self) -> MemberNames:
         return MemberNames(self.decisions)
+
+    @cached_property
+    def _host_names(self) -> HostNames:
+        return HostNames(self.decisions)
 
     @cached_property
     def shipments(self) -> dict[str, Shipment]:
@@ -84,7 +93,7 @@ class Packer:
         shipment = pack_services(
             decisions.bundle,
             names,
-            _foresee_record(decisions, host),
+            _foresee_record(decisions, host, self._host_names),
             decisions.data.name_volumes(host, names),
             held,
             decisions.bundle.list_parts(decisions.local[host])[0],

@@ -35,6 +35,7 @@ from overweave.remote.steps import Stage
 
 from .decisions import Decisions
 from .detours import choose_listed_detours, list_detoured
+from .host_names import HostNames
 from .member_names import MemberNames
 
 
@@ -89,6 +90,7 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         published=decided.images.published,
         member_numbers=names.numbers,
         named_members=names.named,
+        host_names=HostNames(decided).names,
         is_down=False,
         data=decided.data.places,
         views={name: view for name, view in last["views"].items() if name in orphans}

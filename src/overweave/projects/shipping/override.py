@@ -134,6 +134,8 @@ def override_service(
     if service.has_build or name in record["kept_images"]:
         image = record["kept_images"].get(name, [service.image])[-1]
         yield from (f"image: {_to_yaml(image)}", "pull_policy: never")
+    if host_name := record["placement"]["host_names"].get(name, {}).get(record["host"]):
+        yield f"hostname: {_to_yaml(host_name)}"
     if any(entry["path"] in RENAMED for entry in service.env_files):
         entries = [entry | {"path": RENAMED.get(entry["path"], entry["path"])} for entry in service.env_files]
         yield f"env_file: !override {_to_yaml(entries)}"

@@ -86,5 +86,9 @@ def merge_placements(records: Mapping[str, ProjectRecord]) -> Placement:
             service: {names.get(host, host): number for host, number in numbers.items()}
             for service, numbers in newest["member_numbers"].items()
         },
+        "host_names": {
+            service: {names.get(host, host): name for host, name in own.items()}
+            for service, own in newest["host_names"].items()
+        },
         "data": {key: rename_place(place) for key, place in newest["data"].items()},
     }
