@@ -31,6 +31,7 @@ from overweave.agent.project.base.host_project import (
 from overweave.agent.project.base.records import mark_host, read_drain, update_record
 from overweave.agent.project.containers.console import attach_docker, attach_logs
 from overweave.agent.project.containers.copying import receive_container_files, send_container_files
+from overweave.agent.project.containers.host_names import find_named_paths
 from overweave.agent.project.containers.written_files import survey_written_files
 from overweave.agent.project.data.archives import receive_archive, send_archive
 from overweave.agent.project.data.census import compare_censuses
@@ -136,6 +137,7 @@ READING: tuple[Any, ...] = (
     list_copies,
     list_rescues,
     survey_written_files,
+    find_named_paths,
     survey_remains,
     compare_censuses,
     read_history,
@@ -233,6 +235,7 @@ INSPECTING: tuple[Any, ...] = (
     list_copies,
     list_rescues,
     survey_written_files,
+    find_named_paths,
     survey_remains,
     survey_moves,
     survey_room,

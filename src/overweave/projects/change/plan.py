@@ -76,6 +76,7 @@ from .data_questions import find_outlook, survey_mover, survey_rooms
 from .deployers import has_deployed_work
 from .former_builds import plan_translations, restore_former_builds, translate_records
 from .former_secrets import refuse_former_secrets
+from .host_names import keep_host_names
 from .model import Change, Checkout, Kept
 from .origins import compare_origin
 from .questions import compare_shipments, inspect_hosts, resolve_guests
@@ -393,6 +394,8 @@ def _plan_steps(
         decisions = decide_project(bundle, revised, decisions.intent, decisions.around)
         return _plan_steps(session, decisions, convoy, landings, adoption)
     raise_refusals([*refuse_lost_variables(packer, files, project.reasons)])
+    if (named := keep_host_names(session, project, decisions)) is not decisions:
+        return _plan_steps(session, named, convoy, landings, adoption)
     project = foresee_written_files(session, project, decisions, plan)
     opening = describe_opening_ports(bundle, states, project.started)
     return _verify_archives(replace(project, notes=[*project.notes, *opening]))

@@ -77,8 +77,10 @@ def run_service(
             hidden.update(files)
             words[:0] = "docker", "compose"
         else:
-            if image:
-                lines = [f"image: {json.dumps(image)}", "pull_policy: never"]
+            lines = [f"image: {json.dumps(image)}", "pull_policy: never"] if image else []
+            if project.record["host"] in project.record["placement"]["host_names"].get(service, ()):
+                lines.append("hostname: !reset null")  # That is the name of the service's container.
+            if lines:
                 hidden.update(stack.enter_context(override_services(project, {service: lines})))
             folder = project.compose_folder
             words[:0] = stack.enter_context(project.prepare_compose())
