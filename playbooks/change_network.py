@@ -4,7 +4,7 @@ Change the overlay's subnet or MTU.
 When: the overlay's subnet overlaps another network or has no free addresses, or full-size packets get lost.
 
 Before: disconnect your containers from the overlay. When you reconnect them afterwards, they get new
-addresses. `--mtu` takes the MTU between the hosts, not the containers' MTU.
+addresses.
 
 What it does: the runbook runs `preflight`, recreates the network, proves it, and runs
 `doctor`. No Docker engine restarts.

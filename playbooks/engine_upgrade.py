@@ -3,14 +3,11 @@ Upgrade Docker host by host.
 
 When: you need another Docker version, and can't take all hosts out of service at once.
 
-Before: test the upgrade command that you pass as `--by`. It runs as root and must not prompt. `--dry-run`
-lists the known faults of the new Docker version. If Docker uses Consul or etcd as its cluster store, move to
-a swarm before you upgrade to Docker 23.
+Before: test the upgrade command that you pass as `--by`. It runs as root and must not prompt. If Docker uses
+Consul or etcd as its cluster store, move to a swarm before you upgrade to Docker 23.
 
-What it does: for each host, the runbook asks for confirmation, runs your upgrade command, restarts Docker,
-checks its version, and proves the network. Swarm managers and store servers go last.
-Containers start again, whatever their restart policy. A host with a sick member of a cluster goes first, and
-each turn waits for the health checks of the projects.
+What it does: for each host, the runbook asks for confirmation, runs your upgrade command, restarts Docker as
+[rolling-engine-restart](#rolling-engine-restart) does, and checks its version.
 
 Where it stops: if your upgrade command fails, Docker has the wrong version afterwards, the proof fails, or a
 container that was healthy does not pass its check again. A rerun skips the hosts that are already upgraded.

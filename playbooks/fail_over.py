@@ -1,23 +1,20 @@
 """
 Start a database elsewhere after the loss of its host.
 
-When: the host of a service with data does not answer, and you have a backup. The arguments are the lost host,
-the service, its new host, and the backup.
+When: the host of a service with data does not answer, and you have a backup.
 
 Before: name all hosts, also the lost one. Only that host had the service's secrets, so go to the project's
 folder: your files stand in for the lost ones if they define the service as the running release does.
 
-What it does: the runbook shuts the lost host out, starts the service on the other host without any network,
-and gives the backup to the command of `--restore` in its container. Clients reach the service only after that
-has succeeded. No job runs, and all services keep their versions. If the lost host is back, the last step
+What it does: the runbook shuts the lost host out, and restores the service on the other host before any
+client reaches it. No job runs, and all services keep their versions. If the lost host is back, the last step
 removes its old container and adds it again. Otherwise, run the same command later with `--from-step return`.
-If your inventory places the service, enter its new host there. The command must stop at an error. Without
-`--restore`, the runbook names the one for a backup of PostgreSQL, MongoDB or Redis.
+[The guide](fail-over.md) says what the restore command must do, and what you do afterwards.
 
-Where it stops: if the host answers, if the service was not there, if the backup is empty, cut off or
-damaged, if the command would skip errors, or if the restore fails or changes nothing. The same command then
-begins anew, and sets aside what was restored. It also stops if the service has its data on a host that
-answers, as after an earlier restore, and then names the `--set-aside` that replaces that data.
+Where it stops: if the host answers, if the service was not there, if the backup is empty, cut off or damaged,
+if the command would skip errors, or if the restore fails or changes nothing. The same command then begins
+anew, and sets aside what was restored. It also stops if the service has its data on a host that answers, as
+[after an earlier restore](reference/hosts.md#fail-over).
 
 How to undo: the old data stays on the lost host, and `overweave up --place SERVICE=HOST --use-data SERVICE`
 goes back to it. What was written since the fail-over is not in it.

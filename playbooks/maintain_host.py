@@ -4,18 +4,14 @@ Patch and reboot hosts, one after the other, while their services run elsewhere.
 When: hosts that run services of `up` need updates or a reboot.
 
 What it does: the runbook checks the fleet. For each host, it then runs `drain`, the command of `--run` as
-root, and a reboot. Once the fleet is healthy again, `drain --undo` brings the services back. Name several
-hosts with commas, or `all`. A service with data moves only with `--move-data`, and stops briefly for both
-moves. One that publishes a port stays on its host and is down for the reboot, because its clients know only
-that address; `--move-published` moves it, too. If all visitors come through that host, the other services
-with a `restart:` policy stay with it, unless `--to` names a host for them. A member of a cluster also stays:
-it is stopped before the reboot and started after it, and a host with a sick one goes first. `--dry-run` shows
-the plan of each drain.
+root, and a reboot. Once the fleet is healthy again, `drain --undo` brings the services back. [The
+guide](patch.md) says which services move. A member of a cluster is stopped before the reboot and started
+after it, and a host with a sick one goes first.
 
 Where it stops: if the first check fails, if `drain` refuses, if the data could not come back (that is checked
 before the drain and before the reboot), if the command fails, or if a host is not back after 15 minutes. Each
 container that was healthy before then has its `start_period` and 10 minutes to pass its check again, and the
-fleet 3 more minutes to be healthy. The later hosts are not touched.
+fleet 3 more minutes to be healthy.
 
 How to undo: `overweave drain HOST --undo`.
 """

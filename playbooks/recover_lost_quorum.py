@@ -4,8 +4,8 @@ Recover Consul after losing most servers.
 When: most Consul servers are lost, and can't come back. If all servers are gone, use `store-restore` or
 `store-rebuild` instead.
 
-Before: pass the surviving server with the most data as `--from`. Keep the lost servers off until you have
-removed their volume `overweave-consul`, because two of them would elect a leader of their own.
+Before: keep the lost servers off until you have removed their volume `overweave-consul`, because two of them
+would elect a leader of their own.
 
 What it does: the runbook makes the server that `--from` names the only Consul server, by writing
 raft/peers.json. It then adds new, empty servers, and proves the network. No Docker engine
