@@ -333,11 +333,12 @@ class _Rounds:
             yield done
 
 
-def _run_way_back(session: Session, change: Change) -> None:
+def _run_way_back(session: Session, change: Change) -> Sequence[Finding]:
     """Run the change that undoes a failed one. The failed run must not get to ask about its plans."""
     unasked = replace(session, before_plans=[])
     with read_change(unasked, change) as operation:
-        run_operation(unasked, operation, Unattended())
+        outcome = run_operation(unasked, operation, Unattended())
+    return outcome.applied.result.held_files if outcome else ()
 
 
 def _judge_change(

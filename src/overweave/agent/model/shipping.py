@@ -6,11 +6,12 @@ not see one that a container has made in its place.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from typing import TYPE_CHECKING, Any, Dict, NamedTuple, Optional, Tuple, TypedDict
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Mapping, Sequence
+    from collections.abc import Container, Iterable, Mapping, Sequence
 
 FOLDER, LINK, SPECIAL = "folder", "link:", "special"
 """Signatures. That of a regular file is the digest of its content."""
@@ -26,7 +27,12 @@ PERMIT = "permit"
 """The file stays, and gets another mode, owner or group."""
 CHANGES = (WRITE, DELETE, REPLACE, SET_ASIDE, PERMIT)
 LEFT_OVER = "left over"
-"""The user no longer has the file, and it stays, because it is in a writable mount."""
+"""The project does not have the file, and it stays: the checkout only lacks it, or it may be data."""
+SURPLUS = "surplus"
+"""An undone release has brought the file, and it stays, because somebody has changed it since."""
+LACKING, REMOVED, DISCARDED, UNDONE = "lacking", "removed", "discarded", "undone"
+"""Why a project does not have a shipped file. The user has deleted a REMOVED one, which git tracked, and a
+DISCARDED one, which it did not. An UNDONE one has come after the release to which a run returns."""
 GENERATED_FILES = (".env", "compose.overweave.yaml", "compose.override.yml")
 """`up` writes these for Compose. The copies of the user's files of these names get `ORIGINAL_SUFFIX`."""
 ORIGINAL_SUFFIX = ".original"
@@ -37,12 +43,13 @@ DATABASE_PART_SUFFIXES = (".rdb", ".aof", ".pid", "-wal", "-shm", "-journal")
 LITTER = re.compile(
     r"(?:^|/)(?:\.DS_Store|\._[^/]*|Thumbs\.db|__pycache__|[^/]*~|\.[^/]*\.sw[op]|\.#[^/]*|#[^/]*#)(?:/|$)"
 )
+UPLOADS = re.compile(r"(?i)(?:^|/)(?:[^/]*uploads?|media|attachments|avatars|storage|backups?)/")
 ASPECTS = MODE, OWNER, GROUP = "m", "o", "g"
 OTHERS_WRITE, CONTROL_MODE = 0o022, 0o640
 UNKNOWN = -1
 """The owner and the group in an entry of an earlier build."""
 
-FileRow = Tuple[str, int, int, Optional[int], str, str]
+FileRow = Tuple[str, int, int, Optional[int], str, str, str, Optional[bool]]
 """The fields of a `WantedFile` in a request."""
 
 
@@ -50,7 +57,8 @@ class WantedFile(NamedTuple):
     """A file, link or folder as the user has it. A ``group`` of None stands for that of Docker's users.
 
     ``chosen`` has the `ASPECTS` that the user has set on purpose, in the ``checkout`` with this key. Both are
-    empty for a file of a kept release, and for one that only Compose reads.
+    empty for a file of a kept release, and for one that only Compose reads. The last two fields are the
+    tool's `Provenance`.
     """
 
     signature: str
@@ -59,6 +67,8 @@ class WantedFile(NamedTuple):
     group: int | None
     chosen: str = ""
     checkout: str = ""
+    clone: str = ""
+    is_tracked: bool | None = None
 
 
 class ShippedFile(NamedTuple):
@@ -70,6 +80,9 @@ class ShippedFile(NamedTuple):
     The mode, the owner and the group are the last that `up` has set, and ``authors`` has, between commas,
     the checkout that may take each of them back. The file ``is_corrected`` if `up` has ever changed
     one of them.
+
+    ``clone`` and ``is_tracked`` are the tool's `Provenance`. The file ``is_substitute`` if it has taken the
+    place of one that `up` had not written.
     """
 
     signature: str
@@ -79,6 +92,9 @@ class ShippedFile(NamedTuple):
     group: int | None = UNKNOWN
     authors: str = ",,"
     is_corrected: bool = False
+    clone: str = ""
+    is_tracked: bool | None = None
+    is_substitute: bool = False
 
     def matches(self, wanted: WantedFile) -> bool:
         return self.signature == wanted.signature
@@ -96,6 +112,8 @@ class SavedFile(NamedTuple):
     mode: int
     owner: int
     group: int
+    clone: str = ""
+    is_tracked: bool | None = None
 
 
 class Snapshot(TypedDict):
@@ -104,16 +122,18 @@ class Snapshot(TypedDict):
 
     folder: str
     services: list[str]
-    files: dict[str, tuple[str, int, int, int]]
+    files: dict[str, tuple[str, int, int, int, str, bool | None]]
 
 
 class NamedPaths(TypedDict, total=False):
     """The paths on a host that the user wants replaced and deleted, whoever has written them. The
-    ``withheld`` ones should never have been shipped."""
+    ``withheld`` ones should never have been shipped. ``missing`` says why the shipment does not have a file,
+    such as LACKING."""
 
     replaced: list[str]
     deleted: list[str]
     withheld: list[str]
+    missing: dict[str, str]
 
 
 def decode_wanted_files(rows: Mapping[str, FileRow]) -> dict[str, WantedFile]:
@@ -136,6 +156,16 @@ def list_saved_files(snapshot: Snapshot) -> dict[str, SavedFile]:
     return {path: SavedFile(*row) for path, row in snapshot["files"].items()}
 
 
+def digest_names(names: Iterable[str]) -> str:
+    """Return a digest of the names in a tree of files."""
+    return hashlib.sha256("\0".join(sorted(names)).encode(errors="surrogateescape")).hexdigest()
+
+
+def digest_deployer(who: str, folder: str) -> str:
+    """Return what stands for the clone of a file that an earlier build has shipped."""
+    return digest_names([f"{who}:{folder}"])[:8]
+
+
 def has_content(signature: str) -> bool:
     """Return whether a signature is that of a regular file."""
     return bool(signature) and not signature.startswith((FOLDER, LINK, SPECIAL))
@@ -150,6 +180,11 @@ def is_litter(name: str) -> bool:
 def is_named_like_data(path: str) -> bool:
     """Return whether a path ends like that of a database or a log, of which each machine has its own."""
     return path.endswith((*DATA_SUFFIXES, *DATABASE_PART_SUFFIXES))
+
+
+def is_named_like_upload(name: str) -> bool:
+    """Return whether a path, from the name of its mounted folder on, is one at which visitors' files lie."""
+    return bool(UPLOADS.search(name))
 
 
 def list_scopes(path: str, scopes: Container[str]) -> list[str]:

@@ -40,6 +40,7 @@ from overweave.agent.project.data.adopted_mounts import WantedMounts, adopt_moun
 from overweave.agent.project.data.contents import DataReport
 from overweave.agent.project.data.reports import WantedData, inspect_all_data, observe_own_data
 from overweave.agent.project.data.volumes import survey_volumes
+from overweave.agent.project.files.provenance import list_shipped_files
 from overweave.agent.project.health.fillers import name_filling_volume
 from overweave.agent.project.health.observer import HealthObserver
 from overweave.agent.project.images.identity import inspect_image
@@ -86,6 +87,7 @@ class ProjectReport(NeedsReport):
     definitions: dict[str, Any]
     drain: Drain | None
     has_files: bool
+    shipped: Mapping[str, Sequence[Any]]
     addresses: AddressSurvey
     reliance: Reliance
 
@@ -124,6 +126,7 @@ def inspect_project(
     needs: Needs,
     networks: Sequence[str],
     renders: bool,
+    listings: Mapping[str, str],
 ) -> ProjectReport:
     """Return all that `up` needs to know of a project on this host. Saves nothing: the report's record is
     completed with what the host shows, and the tool decides whether that is written.
@@ -131,6 +134,7 @@ def inspect_project(
     - ``inputs``: by service.
     - ``networks``: the names of those in the user's files.
     - ``renders``: the run leaves some services as they are, and needs their present definitions.
+    - ``listings``: see `list_shipped_files`.
     """
     record = project.record
     record["folder"] = record["folder"] or mounts["folder"]
@@ -167,6 +171,7 @@ def inspect_project(
         "definitions": json.loads(project.render_files()) if renders else {},
         "drain": read_drain(project),
         "has_files": bool(project.manifest),
+        "shipped": list_shipped_files(project, listings),
         "addresses": survey_addresses(project, networks),
         "reliance": inspect_reliance(project, entries),
         **_inspect_needs(project, **needs),

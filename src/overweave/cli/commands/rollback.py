@@ -24,6 +24,7 @@ from overweave.cli.execution.session import prompt_line
 from overweave.cli.report.containers import list_rows
 from overweave.core.errors import UsageError
 from overweave.projects.change.former_secrets import FormerSecrets
+from overweave.projects.change.held_files import qualify_return
 from overweave.projects.change.kinds import for_rollback
 from overweave.projects.change.model import Instructions
 from overweave.projects.survey.remote import start_programs
@@ -79,7 +80,7 @@ def rollback(
             outcome = perform_change(run, change)
         if not outcome:
             return
-        run.progress("", change.result)
+        run.progress("", qualify_return(change.result, outcome.applied.result.held_files))
         report_outcome(run, outcome, "rollback", release=change.release)
     exit_unless(outcome.applied.result.is_healthy)
 

@@ -8,6 +8,7 @@ from functools import partial
 
 from overweave.agent.project.data.census import compare_censuses
 from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, OverweaveError, Refused
+from overweave.core.findings import Finding
 from overweave.deploy.changes import apply_plan
 from overweave.fleet.session import Session
 from overweave.projects.data.stranded import Stranded, find_stranded
@@ -26,6 +27,8 @@ from .networks import find_faults_below
 from .plan import ChangePlan
 from .undo import Undoing, for_undo
 
+Undo = Callable[[Change], Sequence[Finding]]
+"""Runs a way back, and returns the errors for the files that it has left as they were."""
 DescribeStranded = Callable[[ChangePlan, Sequence[Stranded]], Iterable[str]]
 """Words the services that a failure has left between two hosts."""
 
@@ -34,7 +37,7 @@ DescribeStranded = Callable[[ChangePlan, Sequence[Stranded]], Iterable[str]]
 def undo_failure(
     session: Session,
     planned: ChangePlan,
-    undo: Callable[[Change], object],
+    undo: Undo,
     describe_stranded: DescribeStranded,
     *,
     is_trusted: bool,
@@ -99,7 +102,7 @@ def _undo_projects(
     projects: Sequence[ProjectPlan],
     causes: Sequence[OverweaveError],
     done: Done,
-    undo: Callable[[Change], object],
+    undo: Undo,
 ) -> list[str]:
     """Return projects to what they ran before, and return the lines that say what has become of them."""
     lines: list[str] = []
@@ -110,12 +113,12 @@ def _undo_projects(
     arrived = {p.name: [name for name in p.moving if (p.name, name) in started] for p in planned.projects}
     joint = [name for project in planned.projects if project.is_joint for name in arrived[project.name]]
 
-    def announce_and_undo(change: Change) -> None:
+    def announce_and_undo(change: Change) -> Sequence[Finding]:
         while unannounced:
             # Only the reason for the way back: the error at the end has the log.
             cause = unannounced.pop(0)
             session.progress(cause.host, cause.headline)
-        undo(change)
+        return undo(change)
 
     for project in projects:
         try:
@@ -149,16 +152,13 @@ def _decide_undo(
     return for_undo(failed, project, states, arrived, comparisons.all(), refused)
 
 
-def _undo_project(
-    decide: Callable[[Mapping[str, str]], Undoing], undo: Callable[[Change], None]
-) -> Sequence[str]:
+def _undo_project(decide: Callable[[Mapping[str, str]], Undoing], undo: Undo) -> Sequence[str]:
     """Take the way back, and return its lines. If a service with data turns out to have none, the other
     services still go back."""
     undoing = decide({})
     while undoing.change:
         try:
-            undo(undoing.change)
-            break
+            return undoing.describe_result(undo(undoing.change))
         except (ConnectionProblem, Interrupted):
             raise
         except OverweaveError as e:

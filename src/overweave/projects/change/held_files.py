@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 
 from overweave.agent.model.data_keys import describe_path
-from overweave.agent.model.releases import ROLLBACK, UP, describe_change
-from overweave.agent.model.shipping import HOLD, NamedPaths, list_writable
+from overweave.agent.model.releases import ROLLBACK, UNDO, UP, describe_change
+from overweave.agent.model.shipping import HOLD, SURPLUS, NamedPaths, list_writable
 from overweave.agent.project.files.shipping import compare_files
 from overweave.core.findings import Finding, Severity
 from overweave.core.wording import join_first_items
@@ -23,15 +24,20 @@ MAX_NAMED_FILES, MAX_REPLACED_FILES = 3, 10
 
 
 def check_held_files(session: Session, planned: ChangePlan) -> list[Finding]:
-    """Return an error for each mount in which an `up` or a rollback has held files back."""
-    if planned.change.cause.kind not in (UP, ROLLBACK) or planned.change.one_off:
+    """Return an error for each mount in which an `up` or a way back has held files back, or left some in."""
+    if planned.change.cause.kind not in (UP, ROLLBACK, UNDO) or planned.change.one_off:
         return []
     return [
         _describe_held(planned.change, project, found)
         for project in planned.projects
         for found in _list_host_files(session, project)
-        if found.action == HOLD
+        if found.action in (HOLD, SURPLUS)
     ]
+
+
+def qualify_return(line: str, held: Sequence[Finding]) -> str:
+    """Return the line that ends a way back. With ``held`` files, that has not got there."""
+    return line.replace(" is back at ", " still has other files than ") if held else line
 
 
 def _list_host_files(session: Session, project: ProjectPlan) -> list[HostFiles]:
@@ -42,8 +48,9 @@ def _list_host_files(session: Session, project: ProjectPlan) -> list[HostFiles]:
 
     def ask_host(host: str) -> list[HostFiles]:
         shipment = shipments[host]
+        named = NamedPaths(missing=shipment.named.get("missing", {}))
         actions, _, _ = project.bundle.remote.call(
-            session, host, compare_files, shipment.wanted_files, shipment.scopes, NamedPaths()
+            session, host, compare_files, shipment.wanted_files, shipment.scopes, named
         )
         return list(list_host_files(host, shipment, actions))
 
@@ -57,13 +64,17 @@ def _list_host_files(session: Session, project: ProjectPlan) -> list[HostFiles]:
 def _describe_held(change: Change, project: ProjectPlan, found: HostFiles) -> Finding:
     # The name of their folder would also replace the databases in it.
     paths = found.paths[:MAX_REPLACED_FILES]
-    options = shlex.join(("-p", project.name, *(f"--replace-files={path}" for path in paths)))
+    option = "--delete-files" if found.action == SURPLUS else "--replace-files"
+    options = shlex.join(("-p", project.name, *(f"{option}={path}" for path in paths)))
     names = join_first_items([*map(describe_path, found.paths)], MAX_NAMED_FILES)
     kept = next((p for p in change.projects if p.name == project.name and isinstance(p, Kept)), None)
     if kept and kept.target:
         seen = f"{project.name} runs without that release's version of {names}"
         release = _select_release(project, kept.target, found.mount)
         fix = f"`overweave rollback {release} {options}` takes it, and sets the host's aside"
+        if found.action == SURPLUS:
+            seen = f"{project.name} still runs with {names}, which that release lacks"
+            fix = f"`overweave rollback {release} {options}` sets it aside"
     else:
         seen = f"{project.name} runs without your version of {names}"
         fix = (
@@ -73,6 +84,8 @@ def _describe_held(change: Change, project: ProjectPlan, found: HostFiles) -> Fi
     if len(paths) < len(found.paths):
         fix += f". Those are the first {len(paths)} files; the option also takes a whole folder"
     matters = "it would replace, or mix with, what was written on this host"
+    if found.action == SURPLUS:
+        matters = "it was changed on this host, and so was not taken back"
     return Severity.ERROR.finding("placement.files", seen, matters=matters, fix=fix, host=found.host)
 
 

@@ -77,6 +77,7 @@ from .deployers import has_deployed_work
 from .former_builds import plan_translations, restore_former_builds, translate_records
 from .former_secrets import refuse_former_secrets
 from .host_names import keep_host_names
+from .missing_files import settle_missing_files
 from .model import Change, Checkout, Kept
 from .origins import compare_origin
 from .questions import compare_shipments, inspect_hosts, resolve_guests
@@ -356,7 +357,7 @@ def _decide_order(session: Session, order: Order, states: States, around: Surrou
     bundle = tie_callers(bundle, states, intent.wishes, calls)
     decided = hold_back_writers(session, bundle, decide_project(bundle, states, intent, around))
     raise_refusals([*list_call_refusals(states, decided.hosts, calls, intent.choices)])
-    return decided
+    return settle_missing_files(session, decided)
 
 
 def _plan_steps(

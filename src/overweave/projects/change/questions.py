@@ -23,6 +23,7 @@ from overweave.projects.data.volumes import describe_volumes
 from overweave.projects.planning.files import FileChanges
 from overweave.projects.planning.held import Definitions
 from overweave.projects.planning.intent import Intent
+from overweave.projects.planning.missing_files import digest_listings
 from overweave.projects.planning.obstacles import describe_needs
 from overweave.projects.planning.packing import Guests
 from overweave.projects.reading.model import RENAMED, Bundle
@@ -64,6 +65,7 @@ def inspect_hosts(
         borrowers=[name for name, service in services.items() if service.borrows_volumes],
     )
     images = [*bundle.list_images(), *(make_release_tag(bundle.name, content) for content in contents)]
+    listings = digest_listings(bundle)
 
     def inspect_host(host: str) -> HostState:
         with (
@@ -88,6 +90,7 @@ def inspect_hosts(
                     inputs={name: service.input_arguments for name, service in services.items()},
                     needs=describe_needs(bundle),
                     renders=bool(bundle.unselected),
+                    listings=listings,
                     networks=sorted(bundle.summary.network_names.values()),
                 ) as asked:
                     return HostState.decode(asked.await_answer(lambda _: _list_mounted_signatures(bundle)))

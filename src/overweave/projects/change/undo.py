@@ -8,6 +8,7 @@ from typing import NamedTuple
 from overweave.agent.model.data_keys import describe_path
 from overweave.agent.model.releases import DRAIN, ROLLBACK, UNDO, UNDRAIN, UP, History
 from overweave.agent.model.secret_values import SECRET_NAME
+from overweave.core.findings import Finding
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import join_first_items
@@ -20,6 +21,7 @@ from overweave.projects.releases.moves import list_former_hosts
 from overweave.projects.steps.members import describe_members
 from overweave.projects.survey.facts import States, find_placement
 
+from .held_files import qualify_return
 from .model import Change, Instructions, Kept, Networks
 from .returns import Comparisons, Returns, add_tied, judge_returns, list_replaced
 
@@ -33,6 +35,11 @@ class Undoing(NamedTuple):
     change: Change | None
     lines: Sequence[str] = ()
     returning: Collection[str] = ()
+
+    def describe_result(self, held: Sequence[Finding]) -> list[str]:
+        """Return the lines after a way back that has left the ``held`` files as they were."""
+        lines = [qualify_return(line, held) for line in self.lines]
+        return [*lines, *(f"{found.host}: {found.seen}; {found.fix}" for found in held)]
 
 
 def for_undo(

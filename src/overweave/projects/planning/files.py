@@ -8,7 +8,7 @@ from functools import cached_property
 
 from overweave.agent.model.data_keys import PATH, parse_key
 from overweave.agent.model.mount_paths import is_within, locate_mount
-from overweave.agent.model.shipping import CONTROL, DELETE, RECORD, find_affected
+from overweave.agent.model.shipping import CONTROL, DELETE, RECORD, SET_ASIDE, find_affected, list_scopes
 from overweave.core.frozen import frozen
 from overweave.projects.shipping.shipment import Shipment
 from overweave.projects.steps.files import CopyFiles, DeleteUnusedFiles, VerifyProject
@@ -121,8 +121,15 @@ class FilePlanner:
         yield from self._copy_scopes(host, [p for p in self._list_mounted(host, names) if p not in ahead])
 
     def _list_mounted(self, host: str, names: Collection[str]) -> list[str]:
-        shipment = self.packer.shipments[host]
-        return [p for p, users in shipment.users.items() if p in shipment.files and {*users} & {*names}]
+        shipment, actions = self.packer.shipments[host], self.changes[host].actions
+        # A folder is gone from a checkout with its last file.
+        taken = (path for path, action in actions.items() if action == SET_ASIDE)
+        emptied = {scope for path in taken for scope in list_scopes(path, shipment.users)}
+        return [
+            path
+            for path, users in shipment.users.items()
+            if (path in shipment.files or path in emptied) and {*users} & {*names}
+        ]
 
     def _copy_scopes(self, host: str, scopes: Sequence[str]) -> Iterator[CopyFiles]:
         shipment = self.packer.shipments[host]

@@ -16,11 +16,13 @@ from overweave.agent.model.shipping import (
     LEFT_OVER,
     REPLACE,
     SET_ASIDE,
+    SURPLUS,
     WRITE,
     list_scopes,
 )
 from overweave.core.grouping import group_by_key
-from overweave.core.wording import format_count, format_time
+from overweave.core.printable import to_safe_line
+from overweave.core.wording import format_count, format_time, join_first_items
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
 from overweave.projects.shipping.shipment import Shipment
 from overweave.projects.survey.facts import States
@@ -33,16 +35,19 @@ FILE_NOTES = {
     "`--replace-files {path}` takes yours",
     HOLD: "{host} keeps what was written there, and so lacks your edit of {files} of {mount}. "
     "`--replace-files {path}` takes yours",
-    LEFT_OVER: "{host} keeps {files} of {mount} that you no longer have. `--delete-files {path}` "
+    LEFT_OVER: "{names} is not among the files of this run, and stays on {host}. `--delete-files {path}` "
     "removes such files",
+    SURPLUS: "{host} keeps {names}, which that release lacks, because it was changed there. "
+    "`--delete-files {path}` sets such files aside",
     REPLACE: "{host} gets yours in place of {files} of {mount} that `up` may not have written, and "
     "keeps a copy",
-    SET_ASIDE: "{host} loses {files} of {mount}, and keeps a copy",
+    SET_ASIDE: "{host} loses {names}, and keeps a copy",
 }
 FILE_STATES = {
     KEEP: "differs",
     HOLD: "differs",
     LEFT_OVER: "left over",
+    SURPLUS: "left over",
     REPLACE: "replaced",
     SET_ASIDE: "set aside",
 }
@@ -89,9 +94,19 @@ class HostFiles(NamedTuple):
         return FILE_NOTES[self.action].format(
             host=self.host,
             files=format_count(len(self.paths), "file"),
+            names=to_safe_line(join_first_items([*map(describe_path, self.paths)], 3), 500),
             mount=describe_path(self.mount),
             path=quote(self.mount if self.paths[1:] else self.paths[0]),
         )
+
+
+def describe_host_files(found: Iterable[HostFiles]) -> Iterator[str]:
+    """Yield the notes. The files that stay on several hosts are named once."""
+    alike = group_by_key(
+        ((f.mount, f.action, tuple(f.paths), "" if f.action == LEFT_OVER else f.host), f) for f in found
+    )
+    for group in alike.values():
+        yield group[0]._replace(host=", ".join(files.host for files in group)).describe()
 
 
 def list_host_files(host: str, shipment: Shipment, actions: Mapping[str, str]) -> Iterator[HostFiles]:

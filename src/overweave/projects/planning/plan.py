@@ -37,6 +37,7 @@ from .mending import UNCONFIRMED, describe_containers
 from .model import Guess, ProjectPlan
 from .obstacles import ObstacleFinder
 from .outcomes import (
+    describe_host_files,
     describe_other_deployer,
     find_changed_attachments,
     find_changed_variables,
@@ -146,7 +147,7 @@ class _ProjectPlanner:
                 *describe_risks(self._sets, waits),
                 *describe_shifting_ports(bundle, updated),
                 *dict.fromkeys(doubt.note for doubt in doubts),
-                *(found.describe() for found in unusual),
+                *describe_host_files(unusual),
             ],
             containers=foresee_containers(bundle, decided.hosts),
             moving=data.moving,

@@ -23,6 +23,7 @@ def describe_staging(
     return Staging(
         rows=shipment.wanted_files,
         scopes=shipment.scopes,
+        missing=shipment.named.get("missing", {}),
         top=locate_staging(bundle.name, f"{decided.intent.time:.6f}"),
         folder=shipment.folder,
         files=[*(RENAMED.get(path, path) for path in bundle.files), OVERRIDE_FILE],

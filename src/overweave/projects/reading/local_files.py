@@ -10,15 +10,17 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from overweave.agent.model.file_stamps import DigestCache
+from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.shipping import (
     CONTROL_MODE,
     FOLDER,
     LINK,
     MODE,
     OTHERS_WRITE,
+    SavedFile,
     is_litter,
 )
 from overweave.agent.project.base.frames import CHUNK_BYTES
@@ -28,7 +30,9 @@ from overweave.inventory.compose.text import ComposeError, LimitExceeded, read_p
 
 from .checkouts import CheckoutDefaults
 from .dockerignore import IgnoreFile, Matches
+from .missing_files import Clone, Provenance
 
+T = TypeVar("T")
 MAX_BYTES, MAX_FILES = 1 << 30, 50_000
 UNREAD = "unread"
 INVENTORY = "inventory/overweave.yml"
@@ -46,6 +50,7 @@ class LocalFile:
     group: int | None = None
     chosen: str = ""
     checkout: str = ""
+    provenance: Provenance = field(default=Provenance(), repr=False, compare=False)
 
     @classmethod
     def from_text(cls, text: str) -> LocalFile:
@@ -73,10 +78,10 @@ Tree = dict[str, LocalFile]
 
 
 class SavedFiles(NamedTuple):
-    """Files that hosts have saved. They lie below ``root``, and had these modes, owners and groups."""
+    """Files that hosts have saved. They lie below ``root``, and have these entries in their snapshot."""
 
     root: Path
-    attributes: Mapping[Path, tuple[int, int, int]]
+    attributes: Mapping[Path, SavedFile]
 
 
 def make_unreadable_error(error: OSError) -> ComposeError:
@@ -110,7 +115,9 @@ class FileScanner:
         saved: SavedFiles | None = None,
         cache: DigestCache | None = None,
         defaults: CheckoutDefaults | None = None,
+        clone: Clone | None = None,
     ) -> None:
+        self._clone = clone
         self._saved, self._cache, self._defaults = saved, cache or DigestCache(""), defaults
         self._unread: dict[object, os.stat_result] = {}
         self.skipped: set[Path] = set()
@@ -197,6 +204,7 @@ class FileScanner:
             file.group,
             file.chosen,
             file.checkout,
+            file.provenance,
         )
 
     def _is_folder(self, path: Path) -> bool:
@@ -235,11 +243,26 @@ class FileScanner:
         else:
             signature = FOLDER if stat.S_ISDIR(info.st_mode) else ""
         attributes = info.st_mode & 0o1777, info.st_uid, info.st_gid
+        provenance = Provenance()
         if self._saved:
-            attributes = self._saved.attributes.get(Path(path), (0o755, 0, 0))
+            saved = self._saved.attributes.get(Path(path), SavedFile(signature, 0o755, 0, 0))
+            attributes = saved.mode, saved.owner, saved.group
+            provenance = Provenance(saved.clone, saved.is_tracked)
+        elif self._clone:
+            provenance = self._clone.trace_file(self._relate_to_clone(path, self._clone.folder))
         origin = (self._defaults.list_chosen(info), self._defaults.key) if self._defaults else ("", "")
-        self._files[path] = LocalFile(path, signature, *attributes, *origin)
+        self._files[path] = LocalFile(path, signature, *attributes, *origin, provenance)
         return self._files[path]
+
+    @staticmethod
+    def _relate_to_clone(path: str, folder: str) -> str:
+        # `relpath` would take most of the time for a large tree.
+        if path.startswith(f"{folder}/"):
+            return path[len(folder) + 1 :]
+        return os.path.relpath(
+            os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path)),
+            os.path.realpath(folder),
+        )
 
 
 def relate_path(path: Path | str, folder: Path) -> str:
@@ -265,6 +288,13 @@ def drop_litter(tree: Tree) -> Tree:
             del kept[folder]
             counts[folder := os.path.dirname(folder)] -= 1
     return kept
+
+
+def select_below(files: Mapping[str, T], top: str) -> dict[str, T]:
+    """Return those of a project's files that lie at or below a path, by their names in its tree."""
+    if top == ".":
+        return {path: file for path, file in files.items() if path.partition("/")[0] != ".."}
+    return {path[len(top) + 1 :] or ".": file for path, file in files.items() if is_within(path, top)}
 
 
 def list_signatures(files: Tree) -> dict[str, tuple[str, bool]]:

@@ -22,7 +22,7 @@ from overweave.inventory.compose.storage import NamedVolume
 from overweave.inventory.compose.text import ComposeError
 from overweave.projects.survey.remote import RemoteProject
 
-from .local_files import Tree, list_signatures
+from .local_files import Tree, list_signatures, select_below
 from .variables import ProjectVariables, Use
 
 JOB_CONDITION, HEALTH_CONDITION = "service_completed_successfully", "service_healthy"
@@ -266,6 +266,8 @@ class Bundle:
     - ``divided``: the written number of replicas of each service that has only its share for one host.
     - ``withheld``: the secrets of the inventory's other entries, which no host may get or keep.
     - ``missing_env_files``: those of included projects that Compose would read if they were there.
+    - ``missing``: why the project does not have each mounted file that a host has got, as in `NamedPaths`.
+      ``lacking`` describes those that stay a part of the release, without their contents.
     - ``parts``: the projects from which a kept one was put together. Only these have its Compose files.
     """
 
@@ -293,6 +295,8 @@ class Bundle:
     divided: Mapping[str, int] = field(default_factory=dict)
     withheld: Collection[str] = ()
     missing_env_files: Collection[str] = ()
+    missing: Mapping[str, str] = field(default_factory=dict)
+    lacking: Tree = field(default_factory=dict)
     parts: tuple[Bundle, ...] = ()
 
     @property
@@ -326,7 +330,9 @@ class Bundle:
         service = self.services[name]
         mounts = (mount for mount in service.mounts.values() if mount.scope == READ_ONLY)
         trees = {**{mount.path: mount.tree for mount in mounts}, **service.attached}
-        signatures = {path: list_signatures(tree) for path, tree in trees.items()}
+        signatures = {
+            path: list_signatures(select_below(self.lacking, path) | tree) for path, tree in trees.items()
+        }
         return self.variables.compute_digest(signatures) if trees else ""
 
     def list_images(self) -> list[str]:

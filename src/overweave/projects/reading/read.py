@@ -36,6 +36,7 @@ from .local_files import (
     open_digest_cache,
     relate_path,
 )
+from .missing_files import Clone
 from .model import ADOPTED_FILE, ENV_FILE, Bundle
 from .mounts import MountReader, list_mounts, resolve_inner_links
 from .omissions import describe_omissions, refuse_schedules
@@ -113,7 +114,7 @@ class _BundleReader:
         self._cache = DigestCache("") if reading.saved else open_digest_cache(self._folder)
         defaults = None if reading.saved else read_checkout_defaults(self._found.files[0])
         self._scanner, self._names = (
-            FileScanner(reading.saved, self._cache, defaults),
+            FileScanner(reading.saved, self._cache, defaults, Clone(str(self._folder))),
             ImageNames(self._model),
         )
 

@@ -92,7 +92,7 @@ def fetch_compose_file_names(session: Session, project: str, number: int) -> lis
     ):
         for host, snapshot in ask_for_snapshots(session, project, number).items():
             signature = list_saved_files(snapshot)[ENV_FILE].signature
-            _fetch_contents(session, RemoteProject(project), host, [signature], Path(work))
+            fetch_contents(session, RemoteProject(project), host, [signature], Path(work))
             if (env_file := Path(work, signature)).exists():
                 return _list_compose_files(env_file)
     return []
@@ -111,7 +111,7 @@ def fetch_snapshot(session: Session, project: str, snapshots: Snapshots, work: P
     with translate_parse_errors("a saved release can't be read", host=""):
         listed = {host: list_saved_files(snapshot) for host, snapshot in snapshots.items()}
         for host, own in listed.items():
-            _fetch_contents(session, remote, host, [file.signature for file in own.values()], store)
+            fetch_contents(session, remote, host, [file.signature for file in own.values()], store)
         stored = {*os.listdir(store)}
         missing = {
             ORIGINALS.get(name, name)
@@ -143,7 +143,7 @@ def _require_within(root: Path, path: Path) -> Path:
     return path
 
 
-def _fetch_contents(
+def fetch_contents(
     session: Session, remote: RemoteProject, host: str, signatures: list[str], store: Path
 ) -> None:
     """Fetch the contents that the store lacks. One that somebody has changed on the host is left out."""
@@ -165,15 +165,15 @@ def _fetch_contents(
 
 def _write_files(
     files: Mapping[str, SavedFile], store: Path, root: Path, folder: Path
-) -> dict[Path, tuple[int, int, int]]:
-    """Give the user's files their paths, and return the mode, the owner and the group of each."""
+) -> dict[Path, SavedFile]:
+    """Give the user's files their paths, and return the entry of each."""
     attributes, links = {}, {}
     folder.mkdir(parents=True)
-    for name, (signature, mode, owner, group) in files.items():
+    for name, (signature, mode, owner, group, clone, is_tracked) in files.items():
         if name in RENAMED:
             continue
         path = _require_within(root, folder / ORIGINALS.get(name, name))
-        attributes[path] = int(mode), int(owner), int(group)
+        attributes[path] = SavedFile(signature, int(mode), int(owner), int(group), str(clone), is_tracked)
         # Hosts may disagree on whether a path is a folder or a link to one, and then the folder counts.
         with contextlib.suppress(FileNotFoundError, FileExistsError, NotADirectoryError):
             (path if signature == FOLDER else path.parent).mkdir(parents=True, exist_ok=True)

@@ -103,6 +103,7 @@ def pack_services(
         shipment.add_control_file(path, LocalFile.from_text(HEADER + text))
     _reserve_missing_env_files(shipment, part, own, record)
     _withhold_files(shipment, bundle.withheld)
+    shipment.add_missing_files(bundle.missing)
     for path in shipment.scopes:
         if not any(
             is_within(path, top) for top in (f"{ROOT}/{bundle.name}", *get_relocated_paths(record).values())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from overweave.agent.model.mount_paths import is_within
@@ -17,7 +17,7 @@ from overweave.agent.model.shipping import (
     list_scopes,
     list_writable,
 )
-from overweave.projects.reading.local_files import LocalFile, Tree
+from overweave.projects.reading.local_files import LocalFile, Tree, select_below
 from overweave.projects.reading.model import (
     RENAMED,
 )
@@ -45,7 +45,7 @@ class Shipment:
     def wanted_files(self) -> dict[str, WantedFile]:
         """The description of the files in a request."""
         return {
-            path: WantedFile(f.signature, f.mode, f.owner, f.group, f.chosen, f.checkout)
+            path: WantedFile(f.signature, f.mode, f.owner, f.group, f.chosen, f.checkout, *f.provenance)
             for path, f in self.files.items()
         }
 
@@ -87,11 +87,24 @@ class Shipment:
                     found.append(f"{top}/{os.path.relpath(path, source)}")
         return found
 
+    def add_missing_files(self, missing: Mapping[str, str]) -> None:
+        """Tell the host why some mounted files are missing, given by their paths in the project."""
+        located = {
+            top if name == "." else f"{top}/{name}": why
+            for top, source in self.sources.items()
+            for name, why in select_below(missing, source).items()
+        }
+        if located := {path: why for path, why in located.items() if path not in self.files}:
+            self.named["missing"] = located
+
     def add_control_file(self, name: str, file: LocalFile) -> None:
         """Add a file for Compose. Only Docker's users can read it, unless a container mounts it, too."""
         path = self.locate(name) if name in RENAMED else self.follow_links(self.locate(name))
         self.files[path] = replace(
-            self.files.get(path, LocalFile(b"", "")), source=file.source, signature=file.signature
+            self.files.get(path, LocalFile(b"", "")),
+            source=file.source,
+            signature=file.signature,
+            provenance=file.provenance,
         )
         self.scopes[path] = CONTROL
 

@@ -108,6 +108,7 @@ class HostState:
     - ``volumes``: how Docker's volumes compare with the files, by name.
     - ``proxy_exemptions``: its `noProxy`; None if Compose gives its containers no HTTP proxy.
     - ``differences``: how each container is not what it should be, by its name.
+    - ``shipped``: the answer of `list_shipped_files`.
     - ``addresses``: those on the project's networks.
     - ``has_new_facts``: ``record`` has more than the host has saved.
 
@@ -135,6 +136,7 @@ class HostState:
     machine: str = ""
     proxy_exemptions: Sequence[str] | None = None
     has_files: bool = False
+    shipped: Mapping[str, Sequence[Any]] = field(default_factory=dict, repr=False)
     addresses: AddressSurvey = field(default_factory=make_empty_survey, repr=False)
     reliance: Reliance = field(default_factory=make_empty_reliance, repr=False)
     has_new_facts: bool = False

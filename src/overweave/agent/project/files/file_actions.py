@@ -23,9 +23,11 @@ from overweave.agent.model.shipping import (
     CONTROL,
     DATABASE,
     DELETE,
+    DISCARDED,
     FOLDER,
     HOLD,
     KEEP,
+    LACKING,
     LEFT_OVER,
     NOT_SHIPPED,
     PERMIT,
@@ -34,6 +36,8 @@ from overweave.agent.model.shipping import (
     REPLACE,
     SET_ASIDE,
     SPECIAL,
+    SURPLUS,
+    UNDONE,
     WRITABLE,
     WRITE,
     Manifest,
@@ -42,6 +46,7 @@ from overweave.agent.model.shipping import (
     has_content,
     is_litter,
     is_named_like_data,
+    is_named_like_upload,
     list_scopes,
     list_writable,
 )
@@ -53,6 +58,7 @@ from .origins import (
     find_origin,
     has_own_data,
     has_own_journal,
+    is_binary,
     is_of_earlier_release,
     is_sqlite,
     is_unchanged,
@@ -112,11 +118,12 @@ def choose_actions(
     deleted: Sequence[str] = (),
     digests: DigestCache | None = None,
     withheld: Collection[str] = (),
+    missing: Mapping[str, str] | None = None,
 ) -> dict[str, str]:
     """Return what to do for each path in the scopes that differs from the wanted files.
 
-    The paths in ``writable`` were mounted so in earlier runs. For ``replaced``, ``deleted`` and
-    ``withheld``, see `NamedPaths`.
+    The paths in ``writable`` were mounted so in earlier runs. For ``replaced``, ``deleted``, ``withheld``
+    and ``missing``, see `NamedPaths`.
     """
     chooser = _ActionChooser(manifest, scopes, {*writable, *list_writable(scopes)}, digests)
     actions = {}
@@ -127,9 +134,21 @@ def choose_actions(
         elif path in withheld:
             actions[path] = DELETE
         else:
-            actions[path] = chooser.choose_for_unwanted(path, deleted)
+            actions[path] = chooser.choose_for_unwanted(path, deleted, (missing or {}).get(path, ""))
+    actions.update(dict.fromkeys(_list_emptied_folders(actions, manifest, missing or {}), DELETE))
     actions.update(chooser.guard_databases(files, actions))
     return _postpone_litter({path: action for path, action in actions.items() if action}, manifest, scopes)
+
+
+def _list_emptied_folders(
+    actions: Mapping[str, str], manifest: Manifest, missing: Mapping[str, str]
+) -> set[str]:
+    """Return the deleted folders from which a file is set aside. They go if that leaves them empty."""
+    gone = {
+        p for p, why in missing.items() if why != LACKING and manifest.get(p, NOT_SHIPPED).signature == FOLDER
+    }
+    taken = (path for path, action in actions.items() if action == SET_ASIDE)
+    return {folder for path in taken for folder in list_scopes(path, gone) if actions.get(folder) == ""}
 
 
 def _postpone_litter(
@@ -180,20 +199,54 @@ class _ActionChooser:
         # These take the place of a file or a link, so nothing that seems to be in them counts.
         self._new_folders: set[str] = set()
 
-    def choose_for_unwanted(self, path: str, deleted: Sequence[str]) -> str:
-        """Return the action for a path that was shipped, and that the user no longer has."""
+    def choose_for_unwanted(self, path: str, deleted: Sequence[str], why: str) -> str:
+        """Return the action for a path that was shipped, and that the project does not have. ``why`` is as
+        in `NamedPaths`."""
         if not (scopes := list_scopes(path, self._scopes)):
             return ""
         shipped = self._manifest[path]
         found = self._examine(path, shipped, scopes)
-        if found.signature != shipped.signature:
-            return RECORD  # It is gone, or somebody else's now.
         is_folder, is_in_writable_mount = found.signature == FOLDER, bool(list_scopes(path, self._writable))
-        if is_in_writable_mount and not _is_named(path, deleted):
+        is_named = _is_named(path, deleted)
+        if found.signature != shipped.signature:
+            if has_content(found.signature) and why == LACKING and not is_in_writable_mount:
+                return SET_ASIDE if is_named else LEFT_OVER
+            if has_content(found.signature) and why == UNDONE and self._is_brought(path, found, scopes):
+                return SET_ASIDE if is_named else SURPLUS
+            return RECORD  # It is gone, or somebody else's now.
+        if not is_named and (is_in_writable_mount or why == LACKING):
+            if not is_folder and self._may_take_away(path, found, scopes, why):
+                return SET_ASIDE
             return "" if is_folder or self._scopes.get(path) == CONTROL else LEFT_OVER
         if is_folder or (found.origin == WRITTEN and not is_in_writable_mount):
             return DELETE
         return SET_ASIDE
+
+    def _may_take_away(self, path: str, found: Found, scopes: Sequence[str], why: str) -> bool:
+        """Return whether a file with its shipped content leaves a writable mount unasked."""
+        if why == UNDONE:
+            return self._is_brought(path, found, scopes)
+        if why in ("", LACKING) or found.origin == THEIRS or self._may_be_data(path, found, scopes):
+            return False
+        if is_named_like_upload(path[len(os.path.dirname(scopes[-1])) :]):
+            return False
+        # What git does not know may be a copy of production's data, which the user has merely cleared away.
+        return why != DISCARDED or (
+            found.origin == WRITTEN
+            and not self._has_database(scopes[-1])
+            and not _is_binary_file(scopes[0], path, found)
+        )
+
+    def _is_brought(self, path: str, found: Found, scopes: Sequence[str]) -> bool:
+        """Return whether `up` has put a file where the host had none, and it is no data."""
+        shipped = self._manifest[path]
+        return bool(shipped.stamp) and not (shipped.is_substitute or self._may_be_data(path, found, scopes))
+
+    def _may_be_data(self, path: str, found: Found, scopes: Sequence[str]) -> bool:
+        """Return whether a file is a database or a log, or may be a part of the database beside it."""
+        if _is_data_file(scopes[0], path, found):
+            return True
+        return self._has_database(scopes[-1]) and _is_binary_file(scopes[0], path, found)
 
     def choose_for_wanted(self, path: str, wanted: WantedFile, replaced: Sequence[str]) -> str:
         """Return the action for a path that the user has."""
@@ -279,6 +332,13 @@ def _is_data_file(scope: str, path: str, found: Found) -> bool:
         return False
     with contextlib.suppress(OSError), enter_parent(scope, path) as name:
         return is_named_like_data(path) or is_sqlite(name)
+    return False
+
+
+def _is_binary_file(scope: str, path: str, found: Found) -> bool:
+    if has_content(found.signature):
+        with contextlib.suppress(OSError), enter_parent(scope, path) as name:
+            return is_binary(name)
     return False
 
 

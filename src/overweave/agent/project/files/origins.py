@@ -100,6 +100,12 @@ def is_sqlite(name: str) -> bool:
         return file.read(len(SQLITE_MARK)) == SQLITE_MARK
 
 
+def is_binary(name: str) -> bool:
+    """Return whether a regular file is no text."""
+    with open(os.open(name, READ_NO_LINK), "rb") as file:
+        return b"\0" in file.read(1024)
+
+
 def has_own_journal(path: str, manifest: Manifest) -> bool:
     """Return whether SQLite has written changes beside a file, which would corrupt any other version."""
     for journal in (f"{path}-wal", f"{path}-journal"):

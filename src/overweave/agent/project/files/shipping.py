@@ -55,6 +55,7 @@ from overweave.agent.project.base.state import list_entries
 
 from .file_actions import choose_actions, describe_circumstances, enter_parent, examine_file
 from .origins import WRITTEN, choose_aside_name, has_own_data, is_of_earlier_release, read_signature
+from .provenance import complete_provenance
 from .saved_contents import ContentStore
 
 if TYPE_CHECKING:
@@ -119,14 +120,21 @@ def apply_actions(
             copy_label(name, new)
             with contextlib.suppress(OSError):
                 os.rmdir(name)
-            if actions[path] == REPLACE and os.path.lexists(name):
+            former, is_occupied = manifest.get(path, NOT_SHIPPED), os.path.lexists(name)
+            if actions[path] == REPLACE and is_occupied:
                 keeper.keep_file(name, path)
-            if read_signature(name) not in ("", manifest.get(path, NOT_SHIPPED).signature):
+            if read_signature(name) not in ("", former.signature):
                 _remove_path(new)  # A container has written there meanwhile.
                 continue
             if files[path].signature == FOLDER:
                 _remove_path(name)
-            manifest[path] = entry._replace(signature=files[path].signature, stamp=os.lstat(new).st_mtime_ns)
+            manifest[path] = entry._replace(
+                signature=files[path].signature,
+                stamp=os.lstat(new).st_mtime_ns,
+                clone=files[path].clone,
+                is_tracked=files[path].is_tracked,
+                is_substitute=former.is_substitute or (is_occupied and not former.stamp),
+            )
             os.replace(new, name)
 
 
@@ -285,6 +293,7 @@ def copy_files(
     project.save_record()
     try:
         apply_actions(project.manifest, files, scopes, actions, writable, named.get("replaced", ()))
+        complete_provenance(project.manifest, files)
     finally:
         # After a power loss, an empty file would count as a container's.
         run_program("", "sync", "-f", *only)

@@ -11,14 +11,17 @@ import glob
 import json
 import os
 import shutil
+import stat
 from typing import TYPE_CHECKING, NamedTuple, TypedDict
 
+from overweave.agent.linux.files import READ_NO_LINK
 from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.placement import STATE_FOLDER
 from overweave.agent.model.shipping import (
     CHANGES,
     CONTROL,
     FOLDER,
+    LACKING,
     LINK,
     READ_ONLY,
     FileRow,
@@ -30,7 +33,7 @@ from overweave.agent.model.shipping import (
 )
 from overweave.agent.project.base.host_project import HostProject
 
-from .file_actions import choose_actions
+from .file_actions import choose_actions, enter_parent
 from .mount_labels import confines_containers, label_project_path, share_tree
 from .origins import walk_paths
 from .scratch import receive_scratch_files
@@ -52,6 +55,7 @@ class StagedMount(TypedDict):
 class Staging(TypedDict):
     """The files of a host on which a one-off container runs, all with their real paths.
 
+    - ``missing``: as in `NamedPaths`.
     - ``top``: the new folder below which they are put meanwhile.
     - ``files``: Compose's, in their order.
     - ``attached``: the paths of the service's secrets and configs.
@@ -62,6 +66,7 @@ class Staging(TypedDict):
 
     rows: Mapping[str, FileRow]
     scopes: dict[str, str]
+    missing: dict[str, str]
     top: str
     folder: str
     files: list[str]
@@ -112,6 +117,9 @@ def stage_files(project: HostProject, staging: Staging, service: str, image: str
     rows = {top + path: row for path, row in staging["rows"].items() if list_scopes(path, tops)}
     kinds = {top + path: CONTROL if path in control else READ_ONLY for path in tops}
     with receive_scratch_files(rows, kinds, top):
+        lacking = [path for path, why in staging["missing"].items() if why == LACKING]
+        for path in sorted(path for path in lacking if list_scopes(path, tops)):
+            _copy_from_mount(list_scopes(path, scopes)[0], path, top + path)
         for patch in patches:
             _make_mount_points(top + patch.path, patch.target, staging, files)
         if confines_containers(project):
@@ -126,10 +134,28 @@ def stage_files(project: HostProject, staging: Staging, service: str, image: str
         yield Staged(top + staging["folder"], variables, patches, notes)
 
 
+def _copy_from_mount(scope: str, path: str, target: str) -> None:
+    """Copy one of the host's files, links or folders with its permissions, if it is still there."""
+    with contextlib.suppress(FileNotFoundError, NotADirectoryError), enter_parent(scope, path) as name:
+        info = os.lstat(name)
+        if stat.S_ISDIR(info.st_mode):
+            os.makedirs(target, exist_ok=True)
+        elif stat.S_ISLNK(info.st_mode):
+            os.symlink(os.readlink(name), target)
+        elif stat.S_ISREG(info.st_mode):
+            with open(os.open(name, READ_NO_LINK), "rb") as source, open(target, "xb") as copy:
+                shutil.copyfileobj(source, copy)
+        os.lchown(target, info.st_uid, info.st_gid)
+        if not stat.S_ISLNK(info.st_mode):
+            os.chmod(target, info.st_mode & 0o1777)
+
+
 def _list_patches(project: HostProject, staging: Staging, files: Mapping[str, WantedFile]) -> Iterator[Patch]:
     """Yield the smallest files and folders that have all differences, and for which a mount point exists."""
     scopes, writable = staging["scopes"], project.record["writable"]
-    actions = choose_actions(project.manifest, files, scopes, writable, digests=project.digests)
+    actions = choose_actions(
+        project.manifest, files, scopes, writable, digests=project.digests, missing=staging["missing"]
+    )
     changed = [path for path, action in actions.items() if action in CHANGES]
     for mount in staging["mounts"]:
         top = mount["path"]

@@ -55,7 +55,9 @@ def receive_snapshot(
             raise Failure(f"the source of {paths[signature]} has changed during the run")
     store.commit()
     saved = {
-        relate_path(project, path): SavedFile(file.signature, file.mode, file.owner, file.group or 0)
+        relate_path(project, path): SavedFile(
+            file.signature, file.mode, file.owner, file.group or 0, file.clone, file.is_tracked
+        )
         for path, file in files.items()
     }
     return write_snapshot(project, number, services, saved)

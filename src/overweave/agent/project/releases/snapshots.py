@@ -106,7 +106,7 @@ def _save_file(project: HostProject, path: str, mounts: list[str], store: Conten
         if mounts:
             send_frame(NOTE, f"warning: {path} was changed on this host, and the release keeps it as it is")
     mode = shipped.mode if is_regular or signature == shipped.signature else stat.S_IMODE(info.st_mode)
-    return SavedFile(signature, mode, info.st_uid, info.st_gid)
+    return SavedFile(signature, mode, info.st_uid, info.st_gid, shipped.clone, shipped.is_tracked)
 
 
 def digest_mounted_files(project: HostProject, service: str, signatures: Mapping[str, str]) -> str:
