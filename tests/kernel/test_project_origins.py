@@ -106,10 +106,12 @@ def test_dropped_override_that_changes_nothing_is_asked_about_once(team):
 @pytest.mark.parametrize("depth", [(), ("--depth=1",)], ids=["whole", "shallow"])
 def test_override_that_a_commit_deletes_goes_and_one_that_it_untracks_stays(team, depth):
     commit_files(team.origin, {OVERRIDE: format_override(), ".gitignore": ""})
-    team.run(team.clone("first", *depth))
+    team.run(first := team.clone("first", *depth))
     run_git(team.origin, "rm", "--cached", OVERRIDE)
     commit_files(team.origin, {".gitignore": OVERRIDE})
     team.refuse(team.clone("second", *depth), "which this checkout lacks")
+    run_git(first, "pull")
+    team.refuse(first, "which this checkout lacks")
     commit_files(team.origin, {OVERRIDE: None, ".gitignore": ""})
     assert team.run(team.clone("third", *depth))
 

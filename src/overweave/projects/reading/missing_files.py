@@ -49,23 +49,24 @@ class Clone:
         """Return those of the missing files that were deleted. ``commit`` is that of the running release.
 
         A file was deleted if this checkout has shipped it, or if git tracked it, and this checkout is not
-        behind that commit. All others are only lacking.
+        behind that commit. All others are only lacking, and so is one that git has ceased to track.
         """
         own = {path for path, found in missing.items() if found.clone == self.key}
-        others = {path: found for path, found in missing.items() if found.is_tracked is not False}
-        commit = commit.removesuffix(git.DIRTY_SUFFIX)
-        if (
-            not others.keys() - own
-            or self._index is None
-            or git.contains_commit(self.folder, commit) is False
-        ):
-            return own
-        is_recorded = all(found.is_tracked for found in others.values())
+        tracked = self._select_tracked(missing, commit.removesuffix(git.DIRTY_SUFFIX))
+        # A pull after `git rm --cached` takes a secret out of the checkout, and not out of production.
+        spared = {*filter(self._is_left_out, tracked), *git.select_ignored(self.folder, tracked)}
+        if tracked - own and git.contains_commit(self.folder, commit.removesuffix(git.DIRTY_SUFFIX)) is False:
+            return own - spared
+        return (own | tracked) - spared
+
+    def _select_tracked(self, missing: Mapping[str, Provenance], commit: str) -> set[str]:
+        """Return the files that git has tracked in the running release; none if git can't tell here."""
+        possible = {path: found for path, found in missing.items() if found.is_tracked is not False}
+        if not possible or self._index is None:
+            return set()
+        is_recorded = all(found.is_tracked for found in possible.values())
         committed = set() if is_recorded else git.list_committed(self.folder, commit)
-        tracked = {path for path, found in others.items() if found.is_tracked or path in committed}
-        removed = {path for path in tracked if not self._is_left_out(path)}
-        # `git rm --cached` takes a secret out of git, and not out of production.
-        return own | (removed - git.select_ignored(self.folder, removed))
+        return {path for path, found in possible.items() if found.is_tracked or path in committed}
 
     def _is_left_out(self, path: str) -> bool:
         """Return whether a sparse checkout leaves a file out, or it is in a submodule that is not there."""
