@@ -27,6 +27,7 @@ FULL_SHARE, FULL_BYTES, FULL_INODES = 0.05, 32 * MEGABYTE, 100
 """A disk is full if less than both the share and the amount are free. PostgreSQL gives up at 16 MB."""
 COVERED_DATA = "is hidden by a disk that has since been mounted at"
 HIDDEN_DATA = "is not the folder that its container has mounted"
+MISLED_VOLUME = "does not lead to"
 NO_STAND_IN = ":own"
 """Follows a name in `HostHealth.serving` if the service is well, and can't stand in for other hosts."""
 

@@ -87,11 +87,9 @@ class VolumeReport(TypedDict):
 
     - ``verdict``: "" if it is as wanted, or missing. Otherwise, ``difference`` is a predicate for it.
     - ``users``: the name of each container that has it, with its service if that is the project's.
-    - ``missing_folder``: the one to which it is to be bound, if the host lacks that.
     """
 
     verdict: str
     difference: str
     users: Sequence[tuple[str, str]]
-    missing_folder: str
     misdirection: Misdirection | None

@@ -57,6 +57,7 @@ from overweave.agent.project.data.verification import (
     send_entries,
     treat_differences,
 )
+from overweave.agent.project.data.volumes import replace_volume
 from overweave.agent.project.files.saved_contents import replace_links
 from overweave.agent.project.files.scratch import resolve_files, verify_files
 from overweave.agent.project.files.shipping import compare_files, copy_files, delete_unused_files
@@ -195,6 +196,7 @@ WRITING: tuple[Any, ...] = (
     receive_image,
     copy_files,
     delete_unused_files,
+    replace_volume,
     renew_place,
     seal_data,
     leave_data,

@@ -15,6 +15,7 @@ from overweave.agent.model.host_health import (
     HELD,
     HIDDEN_DATA,
     LOST_DATA,
+    MISLED_VOLUME,
     MISPLACED,
     OLD_COPY,
     READ_ONLY,
@@ -105,6 +106,8 @@ def _advise_on_disk(ailment: Ailment) -> str:
 def _advise_on_data(ailment: Ailment, *, has_container: bool) -> str:
     project, service = quote(ailment.project), quote(ailment.service)
     command = f"overweave restart -p {project} {service}" if has_container else f"overweave up -p {project}"
+    if MISLED_VOLUME in ailment.problem:
+        return f"`overweave up -p {project} --move-data {service}` copies its data to where the files say"
     if ailment.problem.endswith(HIDDEN_DATA):
         return f"save what it has written since it started; then `{command}` mounts the present folder"
     if point := ailment.problem.partition(COVERED_DATA)[2].strip():

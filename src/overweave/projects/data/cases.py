@@ -50,6 +50,7 @@ class Case:
     - ``arriving``: the copies on the hosts that get a service, and lack a valid one.
     - ``spares``: the outdated copies on other hosts.
     - ``other``: the other project, the former services, or the paths at which the data is hidden.
+    - ``image_volumes``: where the next image keeps its data instead.
     - ``unfinished``: the hosts to which a move has begun to copy it.
     - ``is_idle``: no service can write to it, and it has nothing that could be missed.
     """
@@ -64,6 +65,7 @@ class Case:
     spares: Sequence[Copy] = ()
     mounts: Sequence[list[str]] = field(default_factory=list)
     other: Sequence[str] = ()
+    image_volumes: Sequence[str] = ()
     unfinished: Sequence[Copy] = ()
     is_idle: bool = False
 
@@ -265,7 +267,9 @@ class CaseFinder:
         for (key, name), own in group_by_key(((c.key, c.mount[0]), c) for c in covers).items():
             holders = [copy for copy in self._find_copies(key).values() if copy.state in VALID_STATES]
             mounts, paths = [list(c.mount) for c in own if not c.is_inside], [cover.path for cover in own]
-            cases.append(Case(Situation.HIDDEN, (name,), "", key, holders, mounts=mounts, other=paths))
+            case = Case(Situation.HIDDEN, (name,), "", key, holders, mounts=mounts, other=sorted({*paths}))
+            moved = [parse_key(cover.new.key).target for cover in own if cover.is_relocated]
+            cases.append(replace(case, image_volumes=moved))
         return cases
 
     def _list_successors(self, key: str) -> Iterator[tuple[str, tuple[str, list[str]]]]:

@@ -10,6 +10,7 @@ from overweave.agent.model.data_keys import (
 )
 from overweave.agent.model.mount_paths import is_anonymous, is_host_path
 from overweave.agent.model.placement import ARRIVED, LEFT, OWN, TOUCHED, UNTOUCHED, DataPlace, Placement
+from overweave.agent.model.volumes import Misdirection
 from overweave.projects.reading.model import Storage
 from overweave.projects.survey.facts import HostState, States, find_placement
 
@@ -37,11 +38,25 @@ def recall_places(states: States, storage: Mapping[str, Storage]) -> Places:
             settle_change(places, key, [*staying, *arrived])
     for key in sorted({*storage, *(key for state in states.values() for key in state.data)} - places.keys()):
         places[key] = _infer_place(states, key, placement, storage.get(key))
+    for host, state in states.items():
+        for found in filter(None, (report["misdirection"] for report in state.volumes.values())):
+            _follow_misdirection(places, host, found)
     for key, place in places.items():
         shown = [host for host, state in states.items() if _shows_valid_copy(host, state, key, place)]
         place["hosts"] = sorted({*place["hosts"], *shown})
         place["outdated"] = sorted({*place["outdated"]} - {*shown})
     return places
+
+
+def _follow_misdirection(places: Places, host: str, found: Misdirection) -> None:
+    """Take the data to which a host's volume has led for the valid copy, in place of the assumed one."""
+    real = places[found["real"]]
+    real["mounts"] = sorted([*real["mounts"], *(m for m in found["mounts"] if m not in real["mounts"])])
+    real["hosts"], real["outdated"] = sorted({*real["hosts"], host}), sorted({*real["outdated"]} - {host})
+    if assumed := places.get(found["assumed"]):
+        settle_change(places, found["assumed"], {*assumed["hosts"]} - {host})
+        if not assumed["hosts"]:
+            assumed["mounts"] = []
 
 
 def settle_change(places: Places, key: str, hosts: Collection[str]) -> None:

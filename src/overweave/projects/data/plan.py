@@ -43,8 +43,7 @@ class Renewal(NamedTuple):
 
 
 class VolumeChange(NamedTuple):
-    """A volume that is made anew because of a ``difference``, or else only gets its folder. ``source`` is its
-    key in the files."""
+    """A volume that is made anew because of a ``difference``. ``source`` is its key in the files."""
 
     host: str
     name: str

@@ -33,6 +33,8 @@ def _describe_case(case: Case, choices: Choices, places: Places) -> Iterator[str
     yield _describe_situation(case, choices)
     if case.situation is Situation.DROPPED and parse_key(case.source_key).target:
         yield "neither its files nor its image declare that volume any more"
+    if case.image_volumes:
+        yield f"its new image keeps its data at {', '.join(case.image_volumes)}, where it would start empty"
     if case.key and places[case.key]["next"]:
         yield f"an earlier run has not finished its move to {', '.join(places[case.key]['next'])}"
     for copy in case.arriving:

@@ -20,7 +20,7 @@ from overweave.remote.steps import Stage, Step
 from .copying import CatchUp, CopyAhead, CopyData, MoveStep
 from .plan import DataPlan, Move
 from .room import Landing
-from .steps import CheckRoom, ClearWay, RenewPlace
+from .steps import CheckRoom, ClearWay, RenewPlace, ReplaceVolume
 from .transfers import Convoy
 
 WHY = "its data moves"
@@ -35,6 +35,7 @@ class DataStages(NamedTuple):
     data: Stage
     shared_data: Stage
     handover: Stage
+    volumes: Stage
 
 
 def join_data_stages(projects: Sequence[DataStages]) -> Iterator[Stage]:
@@ -111,12 +112,15 @@ class MovePlanner:
             )
             for host, names in stopping.items()
         )
+        # Docker removes no volume that a container has, even a stopped one.
+        volumes = (ReplaceVolume(c.host, f"it {c.difference}", remote, c) for c in self.data.volumes)
         return DataStages(
             Stage("catch up", self._make_steps(CatchUp, "that shortens the stop", self._list_early())),
             Stage("stop", tuple(self._plan_stops(stopping, exclude_services)), guarded=True),
             Stage("data", (*self._make_steps(CopyData, why, self._list_copied()), *renewals)),
             Stage("shared data", self._make_steps(CopyData, why, carried)),
             Stage("handover", tuple(handovers), commits=True),
+            Stage("volumes", tuple(volumes)),
         )
 
     def _list_copied(self) -> list[Move]:

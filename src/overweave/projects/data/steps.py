@@ -22,6 +22,7 @@ from overweave.agent.project.data.disks import forget_disk
 from overweave.agent.project.data.placing import leave_data, renew_place
 from overweave.agent.project.data.rescues import remove_rescue
 from overweave.agent.project.data.room import clear_way, require_room
+from overweave.agent.project.data.volumes import replace_volume
 from overweave.agent.project.services.restore import restore_backup
 from overweave.core.frozen import frozen
 from overweave.projects.backups.check import require_backup
@@ -32,6 +33,7 @@ from overweave.remote.steps.context import StepContext
 
 from .copying import MoveStep
 from .memory import make_place
+from .plan import VolumeChange
 from .room import Landing
 
 
@@ -99,6 +101,17 @@ class RenewPlace(ProjectStep):
 
     def run(self, context: StepContext) -> None:
         self._call(context, renew_place, key=self.key, sets_aside=self.sets_aside)
+
+
+@frozen
+class ReplaceVolume(ProjectStep):
+    change: VolumeChange = field(repr=False)
+
+    def __str__(self) -> str:
+        return f"make the volume {self.change.name} anew, and keep what it has"
+
+    def run(self, context: StepContext) -> None:
+        self._call(context, replace_volume, self.change.name, self.change.source, self.change.wanted)
 
 
 @frozen

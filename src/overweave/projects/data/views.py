@@ -47,13 +47,15 @@ View = Mapping[str, Location]
 
 
 class Cover(NamedTuple):
-    """A service has the data with a ``key`` by a ``mount``, and would see something ``new`` at a ``path``."""
+    """A service has the data with a ``key`` by a ``mount``, and would see something ``new`` at a ``path``. If
+    its next image keeps its data in another VOLUME, that is the ``new`` one, and it ``is_relocated``."""
 
     key: str
     mount: tuple[str, str]
     path: str
     former: Location
     new: Location
+    is_relocated: bool = False
 
     @property
     def is_inside(self) -> bool:
@@ -143,12 +145,42 @@ def list_covers(bundle: Bundle, states: States, places: Places, volumes: Volumes
         view = describe_view(bundle, name, volumes.get(name, ()))
         former = {parse_key(key).target: Location(key) for key in in_use if parse_key(key).service == name}
         former |= {target: Location(*location) for target, location in recorded.get(name, {}).items()}
+        before = _find_former_volumes(states, name)
         for key, place in in_use.items():
             for target in (target for service, target in place["mounts"] if service == name and target):
                 # A mount by `volumes_from` is judged for the service that lends it.
                 if bundle.services[name].borrows_volumes and target not in {*view, *former}:
                     continue
                 yield from _compare_mount(key, (name, target), former, view, is_recorded=name in recorded)
+                # Without a record of the view, each anonymous volume would seem new.
+                if name in recorded and not is_anonymous(key):
+                    declared = volumes.get(name, ())
+                    yield from _follow_image(key, (name, target), former, view, before, declared)
+
+
+def _find_former_volumes(states: States, name: str) -> Collection[str] | None:
+    """Return the VOLUMEs of the images that a service's containers have; None without any container."""
+    images = [state.get_image(c.image_id) for state in states.values() for c in state.list_containers(name)]
+    return {target for image in images for target in image.volumes} if images else None
+
+
+def _follow_image(
+    key: str,
+    mount: tuple[str, str],
+    former: View,
+    view: View,
+    before: Collection[str] | None,
+    declared: Collection[str],
+) -> Iterator[Cover]:
+    """Yield a cover if the image gives up its VOLUME at a mount for a new one, which the files don't mount.
+    Where the VOLUMEs ``before`` are unknown, a new one around the mount counts."""
+    target = posixpath.normpath(mount[1])
+    if target not in view or any(_find_mount(view, path) == target for path in declared):
+        return
+    for path in sorted({*declared} - {*former, *(before or ())}):
+        was_declared = is_within(target, path) if before is None else target in before
+        if was_declared and is_anonymous(view[path].key):
+            yield Cover(key, mount, target, view[target], view[path], is_relocated=True)
 
 
 def _compare_mount(

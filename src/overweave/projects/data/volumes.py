@@ -6,8 +6,6 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from overweave.agent.model.mount_paths import is_host_path
-from overweave.agent.model.shipping import ABSENT
 from overweave.agent.model.volumes import NOT_OURS, OTHER_DATA, VolumeReport, WantedVolume
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.grouping import group_by_key
@@ -17,7 +15,6 @@ from overweave.projects.survey.facts import States, find_placement
 
 from .choices import Choices
 from .plan import DataPlan, VolumeChange
-from .views import Location
 
 Uses = Sequence[tuple[str, str, Mount]]
 """The service, the target and the entry of each mount of a volume."""
@@ -65,29 +62,14 @@ class VolumePlanner:
         for name, uses in _group_mounts(self.bundle).items():
             for host, state in self.states.items():
                 services = sorted({service for service, _, _ in uses if host in self.hosts[service]})
-                if not (services and (report := state.volumes.get(name))):
-                    continue
-                mount = uses[0][2]
-                lacks_folder = self._lacks_folder(host, mount, report)
-                if lacks_folder and is_host_path(mount.key):
-                    refusals.append(_refuse_missing_folder(host, name, report["missing_folder"]))
-                if report["verdict"]:
+                if services and (report := state.volumes.get(name)) and report["verdict"]:
                     refusals += self._list_refusals(host, name, services, report)
                     self.data.replaced |= {(host, service) for _, service in report["users"]}
-                if report["verdict"] or lacks_folder:
-                    change = VolumeChange(
-                        host, name, mount.written["source"], report["difference"], wanted[name]
+                    source = uses[0][2].written["source"]
+                    self.data.volumes.append(
+                        VolumeChange(host, name, source, report["difference"], wanted[name])
                     )
-                    self.data.volumes.append(change)
         raise_refusals(refusals)
-
-    def _lacks_folder(self, host: str, mount: Mount, report: VolumeReport) -> bool:
-        """Return whether Docker would not find the folder of a bound volume. Unlike that of a mounted path,
-        it doesn't make it."""
-        is_filled = mount.scope not in ("", ABSENT) or any(
-            move.target == host and Location(mount.key).lies_in(move.key) for move in self.data.moves
-        )
-        return bool(report["missing_folder"]) and not is_filled
 
     def _list_refusals(
         self, host: str, name: str, services: Sequence[str], report: VolumeReport
@@ -134,11 +116,3 @@ class VolumePlanner:
         placed = find_placement(self.states)["services"]
         is_here = any(host in placed.get(name, [host]) for name in services)
         return is_here and not any(map(self.choices.gives_up_host, services))
-
-
-def _refuse_missing_folder(host: str, name: str, folder: str) -> Refused:
-    return Refused(
-        f"the volume {name} is bound to {folder}, which the host lacks",
-        host=host,
-        hint=f"mount its disk, or `sudo mkdir -p {shlex.quote(folder)}` there, and run the command again",
-    )

@@ -173,6 +173,9 @@ def _list_other_ways(service: str, tied: Sequence[str], case: Case, choices: Cho
         if len(case.holders) == 1:
             text = f"`separate_data: [{service}]` in the inventory accepts that for good, as for a cache"
             yield Way(Rank.LAST, text)
+    elif case.image_volumes and choices.has_files:
+        yield Way(Rank.GO_BACK, "go back to the former image to keep the data as it is")
+        yield Way(Rank.GO_BACK, "the image's release notes say how to mount and convert the data for it")
     elif situation in CHANGED_FILES and choices.has_files:
         yield Way(Rank.GO_BACK, "undo the change in the Compose file to keep the data as it is")
         if situation is Situation.DROPPED and (target := parse_key(case.source_key).target):

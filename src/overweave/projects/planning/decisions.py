@@ -17,6 +17,7 @@ from overweave.projects.data.restore import clear_target, describe_rivals
 from overweave.projects.data.rules import Answer
 from overweave.projects.data.stages import list_stopping
 from overweave.projects.data.views import Outlook
+from overweave.projects.data.volumes import VolumePlanner
 from overweave.projects.hosts.compose_program import FIRST_WITH_STABLE_HASH, HostCompose
 from overweave.projects.hosts.doubling import Doubling, find_doublings, list_doubling_refusals
 from overweave.projects.hosts.members import Sets, choose_listed, find_sets
@@ -148,6 +149,9 @@ def decide_project(bundle: Bundle, states: States, intent: Intent, around: Surro
             outlook=around.outlook,
         )
     raise_refusals(refusals)
+    VolumePlanner(
+        bundle, states, hosts, intent.choices, data, intent.remove_orphans, is_one_off=bool(intent.one_off)
+    ).add_changes()
     if restore := intent.restore:
         data.notes += describe_rivals(bundle.name, data, states, restore.service)
         if restore.clears_target:

@@ -335,6 +335,17 @@ class Bundle:
         }
         return self.variables.compute_digest(signatures) if trees else ""
 
+    def digest_volumes(self, name: str) -> str:
+        """Return a digest of what a service's volumes are created with."""
+        mounts = self.services[name].mounts.values()
+        return self.variables.compute_digest(
+            [
+                (m.key, m.volume.driver, sorted(m.volume.options.items()) * (not m.path))
+                for m in mounts
+                if m.volume
+            ]
+        )
+
     def list_images(self) -> list[str]:
         """Return all images that services or builds use."""
         images = {image for build in self.builds.values() for image in (*build.images, *build.bases)}

@@ -27,6 +27,7 @@ from overweave.inventory.compose.storage import (
     find_storage,
     get_volume_name,
     is_config_file,
+    read_named_volume,
 )
 from overweave.remote.facts.docker.engine import DATA_FOLDERS
 
@@ -84,8 +85,10 @@ class MountReader:
 
     def read_mount(self, mount: dict[str, Any]) -> Mount:
         source, kind = mount["source"], mount.get("type")
-        if isinstance(device := find_device(self._model, mount), Path):
-            return Mount(mount, self._make_path_key(device), *self._trees[device])
+        volume = read_named_volume(self._model, mount)
+        if device := find_device(self._model, mount):
+            scope, tree = self._trees[device] if isinstance(device, Path) else ("", {})
+            return Mount(mount, self._make_path_key(device), scope, tree, volume=volume)
         if kind == "bind":
             written = {key: value for key, value in mount.items() if key != "is_resolved"}
             scope, tree = self._trees.get(source, ("", {}))
@@ -95,6 +98,7 @@ class MountReader:
             make_volume_key(get_volume_name(self._model, source)) if kind == "volume" and source else "",
             "",
             {},
+            volume=volume,
         )
 
     def find_storage(self) -> dict[str, Storage]:

@@ -20,7 +20,7 @@ from overweave.agent.model.mount_paths import (
     locate_mount,
     make_volume_name,
 )
-from overweave.agent.model.placement import ARRIVED, PARTIAL
+from overweave.agent.model.placement import ARRIVED, LEFT, PARTIAL
 from overweave.agent.model.volumes import read_volume_definition
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.state import get_label, list_entries
@@ -77,7 +77,8 @@ def locate_data(project: HostProject, key: str, *, is_target: bool = False) -> P
     volume = project.engine.get(f"/volumes/{name}")
     if parts.volume and _may_have_stand_in(volume):
         stand_in = project.engine.get(f"/volumes/{name_stand_in(name)}")
-        if stand_in or (volume and volume["Options"] and (is_target or name in project.unbound_volumes)):
+        is_apart = is_target or name in project.unbound_volumes or project.record["data"].get(key) == LEFT
+        if stand_in or (volume and volume["Options"] and is_apart):
             name, volume = name_stand_in(name), stand_in
     if not volume:
         return Place("", name)

@@ -76,8 +76,8 @@ def _may_be_used(record: ProjectRecord, key: str, wanted: WantedData) -> bool:
     """Return whether a service may come to use this host's copy. Only then is its seal worth checking, which
     reads the folders of the whole copy."""
     place = record["placement"]["data"].get(key)
-    # As after the rollback of a renamed volume.
-    is_mounted_again = key in wanted["kinds"] and not (place and place["hosts"])
+    # As after the rollback of a renamed volume, or if a volume has led elsewhere.
+    is_mounted_again = key in wanted["kinds"] and not (place and {*place["hosts"]} - {record["host"]})
     return (
         record["data"].get(key) != LEFT or key in wanted["expected"] or is_anonymous(key) or is_mounted_again
     )

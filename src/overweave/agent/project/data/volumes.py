@@ -55,7 +55,6 @@ def _survey_volume(project: HostProject, name: str, wanted: WantedVolume, entrie
         verdict=verdict,
         difference=difference,
         users=[(get_name(entry), _get_own_service(project, entry)) for entry in users],
-        missing_folder="" if os.path.exists(definition.folder) else definition.folder,
         misdirection=misdirection,
     )
 
@@ -180,13 +179,16 @@ def _correct_marks(project: HostProject, misdirection: Misdirection) -> None:
 
 
 def replace_volume(project: HostProject, name: str, source: str, wanted: WantedVolume) -> None:
-    """Clear the way for a volume as the files have it under ``source``, and make the folder to which it is
-    bound. No container may have it. This deletes no data, and may run again after an interruption."""
+    """Clear the way for a volume as the files have it under ``source``. No container may have it. This
+    deletes no data, and may run again after an interruption."""
     found, stand_in = project.engine.get(f"/volumes/{name}"), name_stand_in(name)
     definition = _complete_definition(project, wanted, found)
-    if definition.folder and not os.path.exists(definition.folder):
-        os.makedirs(definition.folder)
     if found and _judge_volume(project, name, definition, found)[0] in (REPLACEABLE, OTHER_DATA):
+        key, is_plain = make_volume_key(name), read_volume_definition(found).is_plain
+        if is_plain and definition.folder and key in project.record["data"] and not _has_content(found):
+            # No stand-in will show that this key no longer means the volume.
+            project.record["data"][key] = LEFT
+            project.save_record()
         if read_volume_definition(found).has_own_folder and _has_content(found):
             _shelve_volume(project, stand_in)
             _transfer_content(project, found, stand_in, {PROJECT_LABEL: project.name})

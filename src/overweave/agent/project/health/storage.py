@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from overweave.agent.linux.mounts import find_mount, list_mounts
 from overweave.agent.model.data_keys import parse_key
-from overweave.agent.model.host_health import HIDDEN_DATA, LOST_DATA, Ailment, Disk
-from overweave.agent.model.mount_paths import is_host_path, is_within
+from overweave.agent.model.host_health import HIDDEN_DATA, LOST_DATA, MISLED_VOLUME, Ailment, Disk
+from overweave.agent.model.mount_paths import is_anonymous, is_host_path, is_within
 from overweave.agent.project.data.contents import find_loss
 from overweave.agent.project.data.places import Place, locate_data
 
@@ -31,6 +31,19 @@ def count_inodes(info: os.statvfs_result) -> tuple[int, int]:
     """Return the number of a disk's inodes, and that of the free ones; zeros if it has no limit. CephFS
     reports -1 then, which some versions of Python take for unsigned."""
     return (info.f_files, info.f_favail) if 0 <= info.f_favail <= info.f_files else (0, 0)
+
+
+def _find_misled_volume(
+    project: HostProject, key: str, place: Place, writers: Sequence[tuple[Any, Any]]
+) -> str:
+    """Return a volume that the ``writers`` of some data have in its place, and that leads elsewhere."""
+    # During a change, the record has both the former place and the new one.
+    if is_anonymous(key) or any(other["next"] for other in project.record["placement"]["data"].values()):
+        return ""
+    names = (mount.get("Name", "") for _, mount in writers)
+    # A container that has a volume with another name differs from its service, and is reported as such.
+    suspects = (name for name in names if name and parse_key(key).volume in ("", name))
+    return next((name for name in suspects if name not in (place.volume, *place.bound)), "")
 
 
 class StorageExamination:
@@ -92,7 +105,10 @@ class StorageExamination:
         loss = find_loss(project, key, place, is_running=bool(own), mounts=self._mounts)
         if not loss and place.path and any(self._sees_other_folder(*writer, place) for writer in own):
             loss = HIDDEN_DATA
-        if loss and service not in placement["separate_data"]:
+        if volume := _find_misled_volume(project, key, place, own):
+            problem = f"writes to the volume {volume}, which {MISLED_VOLUME} {place.path}"
+            self.ailments.append(Ailment(LOST_DATA, True, project.name, service, problem, path=place.path))
+        elif loss and service not in placement["separate_data"]:
             problem = f"has lost its data: {f'volume {place.volume}' if place.volume else place.path} {loss}"
             self.ailments.append(Ailment(LOST_DATA, True, project.name, service, problem, path=place.path))
         self.ailments += find_second_writers(project, key, self._writers)
