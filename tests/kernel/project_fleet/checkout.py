@@ -8,11 +8,22 @@ from pathlib import Path
 
 MOUNTS = ("data:/data", "other:/data", "/mnt/pg:/data", "./pg:/data", "")
 """Of the database. Without one, its image gives it an anonymous volume."""
+DISK_FOLDER, NEAR_FOLDER, EXTERNAL_VOLUME = "/mnt/bound", "./bound", "given"
+VOLUME_FORMS = {
+    "plain": None,
+    "absolute": {"driver_opts": {"type": "none", "o": "bind", "device": DISK_FOLDER}},
+    "absolute, in other words": {
+        "driver_opts": {"type": "none", "o": "bind,rw", "device": f"{DISK_FOLDER}/"}
+    },
+    "relative": {"driver_opts": {"type": "none", "o": "bind", "device": NEAR_FOLDER}},
+    "external": {"name": EXTERNAL_VOLUME, "external": True},
+}
+"""The definitions of the volume `data`."""
 HIDING_CHANGES = ("target", "outer folder", "inner mount", "image")
 NETWORK = "shop_default"
 
 
-def write_project(folder, service="db", mount=MOUNTS[0], others=None, **more):
+def write_project(folder, service="db", mount=MOUNTS[0], others=None, volume=None, **more):
     services = {
         service: {"image": "db-volume", "volumes": [mount] if mount else [], **more},
         "web": {"image": "web", "volumes": ["./www:/www"]},
@@ -20,7 +31,7 @@ def write_project(folder, service="db", mount=MOUNTS[0], others=None, **more):
     }
     (folder / "www").mkdir(parents=True, exist_ok=True)
     (folder / "compose.yaml").write_text(
-        json.dumps({"services": services, "volumes": {"data": None, "other": None}})
+        json.dumps({"services": services, "volumes": {"data": volume, "other": None}})
     )
 
 
@@ -45,7 +56,8 @@ class Checkout:
     """A shop with a database, a job, an api that starts first, and a reader of the uploads.
 
     ``fault`` makes the release fail: "api" never gets healthy, and "migrate" exits with 1. ``hiding`` is one
-    of the `HIDING_CHANGES` of the database. ``more`` has further services.
+    of the `HIDING_CHANGES` of the database. ``more`` has further services, and ``form`` is one of the
+    `VOLUME_FORMS`.
     """
 
     folder: Path
@@ -56,6 +68,7 @@ class Checkout:
     fault: str = ""
     hiding: str = ""
     more: dict = field(default_factory=dict)
+    form: str = "plain"
 
     def _describe_hiding(self):
         source, volumes = self.mount.partition(":")[0], [self.mount] * bool(self.mount)
@@ -88,4 +101,6 @@ class Checkout:
         }
         image = f"db-volume:{self.db_version}" if self.db_version > 1 else "db-volume"
         more = {"image": image, "environment": {"VERSION": str(self.db_version)}, **self._describe_hiding()}
-        write_project(self.folder, self.service, self.mount, others, **more)
+        if self.form == "relative":
+            (self.folder / NEAR_FOLDER).mkdir(parents=True, exist_ok=True)
+        write_project(self.folder, self.service, self.mount, others, VOLUME_FORMS[self.form], **more)

@@ -225,12 +225,12 @@ class Compose:
 
     def _make_named_volume(self, key):
         volume = self.model["volumes"][key]
-        if volume.keys() - {"name", "external"}:
+        if volume.keys() - {"name", "external", "driver_opts"}:
             raise NotImplementedError(volume)
         if volume.get("external") and volume["name"] not in self.engine.volumes:
             raise DockerError(f'external volume "{volume["name"]}" not found')
         labels = {f"{LABEL}project": self.project, f"{LABEL}volume": key}
-        return self.engine.create_volume(volume["name"], labels)
+        return self.engine.create_volume(volume["name"], labels, volume.get("driver_opts"))
 
     def _start_services(self, order):
         for name in order:

@@ -214,6 +214,9 @@ class ProjectFiles:
     def _name_resource(self, project, key, body):
         body = body or {}
         file = {"file": os.path.normpath(os.path.join(self.folder, body["file"]))} if "file" in body else {}
+        if (options := body.get("driver_opts") or {}).get("device", "").startswith("."):
+            device = os.path.normpath(os.path.join(self.folder, options["device"]))
+            body = body | {"driver_opts": options | {"device": device}}
         return {"name": key if body.get("external") else f"{project}_{key}"} | body | file
 
     def _complete_service(self, name, body):

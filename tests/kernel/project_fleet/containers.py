@@ -186,7 +186,7 @@ class Container:
             "Image": self.config["image"],
             "ImageID": self.image_id,
             "Ports": self.ports if self.is_running else [],
-            "Mounts": self.mounts,
+            "Mounts": self._list_mounts(),
             "NetworkSettings": self._describe_networks(Aliases=None),
         }
 
@@ -237,7 +237,7 @@ class Container:
                 "Cmd": self.config.get("command"),
                 "Healthcheck": self._describe_check(),
             },
-            "Mounts": self.mounts,
+            "Mounts": self._list_mounts(),
             "NetworkSettings": self._describe_networks() | {"Ports": bindings if self.is_running else {}},
         }
 
@@ -269,6 +269,14 @@ class Container:
                 member.size, member.mtime = len(text.encode()), PAST
                 archive.addfile(member, io.BytesIO(text.encode()))
         return Script(f"printf %s {base64.b64encode(output.getvalue()).decode()} | base64 -d")
+
+    def _list_mounts(self):
+        """Return the mounts as Docker does, which names a bound volume's mount point, and not its folder."""
+        return [
+            {key: value for key, value in mount.items() if key != "Mountpoint"}
+            | {"Source": mount.get("Mountpoint", mount["Source"])}
+            for mount in self.mounts
+        ]
 
     def make_script(self, command, options, environment):
         """Return the script for a command "in" the container. It sees the host's files, and runs in the

@@ -19,6 +19,8 @@ from tests.kernel.project_fleet.networks import Endpoint, Network
 from tests.kernel.project_fleet.options import parse_options
 from tests.kernel.project_fleet.sandbox import Sandbox
 
+from overweave.agent.model.volumes import read_volume_definition
+
 DOCKER_ROOT = "/srv/docker"
 VOLUMES = {"-volume": ("da7a", "/data"), "-inner": ("1aae", "/data/inner"), "-state": ("57a7", "/state")}
 """By the end of an image's name: the end of its ID, by which it keeps its volume under any tag, and that."""
@@ -315,14 +317,18 @@ class Engine:
         self.images, self._loaded = {tag: key for key in used for tag in tags[key][-1:]}, set()
         self._digests = {key: names for key, names in self._digests.items() if key in used}
 
-    def create_volume(self, name, labels=None):
+    def create_volume(self, name, labels=None, options=None):
+        """Return a mount of a volume. One that exists stays as it is, whatever the arguments say."""
         path = f"{DOCKER_ROOT}/volumes/{name}/_data"
         if name not in self.volumes:
             self.locate(path).mkdir(parents=True)
-            fields = {"Driver": "local", "Options": None, "Labels": labels}
+            fields = {"Driver": "local", "Options": options, "Labels": labels}
             fields["CreatedAt"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
             self.volumes[name] = {"Name": name, "Mountpoint": path, **fields}
-        return {"Type": "volume", "Name": name, "Source": path}
+        mount = {"Type": "volume", "Name": name, "Source": path}
+        if folder := read_volume_definition(self.volumes[name]).folder:
+            return mount | {"Source": folder, "Mountpoint": path}
+        return mount
 
     def _is_mounted(self, volume):
         return any(mount.get("Name") == volume for container in self.containers for mount in container.mounts)
@@ -352,6 +358,9 @@ class Engine:
             return
         if self.fails_to_start and container.project:
             raise DockerError("the container does not start")
+        for folder in (mount["Source"] for mount in container.mounts if "Mountpoint" in mount):
+            if not self.locate(folder).exists():
+                raise DockerError(f"failed to mount local volume: mount {folder}: no such file or directory")
         taken = {port["PublicPort"] for other in self.containers if other.is_running for port in other.ports}
         if any(port["PublicPort"] in taken for port in container.ports):
             raise DockerError("port is already allocated")

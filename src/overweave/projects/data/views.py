@@ -180,7 +180,8 @@ def _follow_image(
     for path in sorted({*declared} - {*former, *(before or ())}):
         was_declared = is_within(target, path) if before is None else target in before
         if was_declared and is_anonymous(view[path].key):
-            yield Cover(key, mount, target, view[target], view[path], is_relocated=True)
+            hidden = path if is_within(path, target) else target
+            yield Cover(key, mount, hidden, view[target], view[path], is_relocated=True)
 
 
 def _compare_mount(

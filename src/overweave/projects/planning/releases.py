@@ -149,5 +149,6 @@ def _describe_subjects(decided: Decisions, part: Bundle, shipments: Mapping[str,
         mounted={name: list(service.volume_images.values()) for name, service in part.services.items()},
         names=part.list_images(),
         sources={name: part.digest_sources(name) for name in part.services},
+        volumes={name: part.digest_volumes(name) for name in part.services},
         shipments=shipments,
     )
