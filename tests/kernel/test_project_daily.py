@@ -280,7 +280,11 @@ def test_services_that_do_not_need_each_other_stop_start_and_go_down_together(sh
     def list_waves(verb):
         return [[f"c: {verb} cron, db"], [f"{host}: {verb} api, web" for host in "bc"], [f"a: {verb} proxy"]]
 
-    assert run_stages(shop, [*plan_stop(*survey(shop, []), ())]) == list_waves("stop")[::-1]
+    def list_stops(verb):
+        """Nothing needs cron, so it still has the database while it stops."""
+        return [[f"a: {verb} proxy", f"c: {verb} cron"], list_waves(verb)[1], [f"c: {verb} db"]]
+
+    assert run_stages(shop, [*plan_stop(*survey(shop, []), ())]) == list_stops("stop")
     assert count_running(shop) == 0
     assert run_stages(shop, plan_start(*survey(shop, []), (), 5, restarts=False)) == list_waves("start")
     assert count_running(shop) == 7
@@ -289,8 +293,15 @@ def test_services_that_do_not_need_each_other_stop_start_and_go_down_together(sh
         ["c: restart api, web"],
     ]
     stages = [*plan_down(*survey(shop, [])[1:], volumes=False)]
-    assert run_stages(shop, stages) == list_waves("remove")[::-1]
+    assert run_stages(shop, stages) == list_stops("remove")
     assert not any(host.engine.containers for host in shop.hosts)
+
+
+def test_service_waits_only_for_those_that_are_still_to_stop(shop):
+    deploy_tiers(shop)
+    assert order.list_stop_waves(survey(shop, [])[2], ["cron", "api", "db"]) == [["api", "cron"], ["db"]]
+    shop.find(shop.a, "proxy").is_running = False
+    assert order.list_stop_waves(survey(shop, [])[2]) == [["api", "cron", "proxy", "web"], ["db"]]
 
 
 def test_order_of_stops_outlasts_an_update_of_one_service(shop):
@@ -317,6 +328,9 @@ def test_services_take_turns_unless_they_are_known_to_be_independent(shop, field
     for state in (states := survey(shop, [])[2]).values():
         state.record["placement"] |= fields
     assert " ".join(map(",".join, order.list_waves(states))) == waves
+    assert [name for wave in order.list_stop_waves(states) for name in wave if name != "cron"] == [
+        *("proxy", "web", "api", "db")
+    ]
 
 
 def test_compose_stops_the_services_beside_one_that_its_files_lack(shop):

@@ -33,7 +33,7 @@ from overweave.remote.steps.context import StepContext
 
 from .data_guard import require_valid_data
 from .members import SetHealth, examine_set, plan_stop_wait, survey_readiness
-from .order import list_waves
+from .order import list_stop_waves, list_waves
 
 WHY = "you have said so"
 
@@ -130,15 +130,15 @@ def plan_waits_before_stop(
 
 
 def plan_stop(session: Session, project: str, states: States, named: Collection[str]) -> Iterator[Stage]:
-    """Yield the stages that stop services, in the reverse order of their start."""
+    """Yield the stages that stop services, each before those that it needs."""
     yield from plan_waits_before_stop(session, project, states, _list_in_order(states, named))
     retried = session.each(states, lambda host: _list_retried(session, host, states[host])).all()
     remote = RemoteProject(project)
-    for wave in reversed(list_waves(states)):
+    for wave in list_stop_waves(states, named):
         steps: list[ServiceStep] = []
         for host, state in states.items():
             stopped = []
-            for name in (name for name in wave if name in named or not named):
+            for name in wave:
                 containers = state.list_containers(name)
                 if ids := [c.id for c in containers if c.id in retried[host]]:
                     steps.append(KeepDown(host, "it would be started again", remote, [name], (), ids))

@@ -17,7 +17,7 @@ from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Stage
 from overweave.remote.steps.context import StepContext
 
-from .order import list_waves
+from .order import list_stop_waves
 
 
 @frozen
@@ -54,7 +54,7 @@ def _mark_down(host: str, record: ProjectRecord, placement: Placement, *, volume
 def plan_down(
     name: str, states: States, *, volumes: bool, with_one_offs: bool = True, has_all_hosts: bool = True
 ) -> Iterator[Stage]:
-    """Yield the stages that remove a project's containers, in the reverse order of their start."""
+    """Yield the stages that remove a project's containers, each service before those that it needs."""
     project, placement, why = RemoteProject(name), find_placement(states), f"{name} goes down"
     recorded = {host: state.record for host, state in states.items() if state.record["host"]}
     if volumes:
@@ -80,7 +80,7 @@ def plan_down(
             running = tuple(container.name for container in own if container.is_running)
             removals.append(RemoveOneOffs(host, why, project, sorted({c.service for c in own}), running))
     yield Stage("one-off containers", tuple(removals))
-    for wave in reversed(list_waves(states)):
+    for wave in list_stop_waves(states):
         present = {h: [name for name in wave if state.list_containers(name)] for h, state in states.items()}
         yield Stage(
             ", ".join(wave),
