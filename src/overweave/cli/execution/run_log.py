@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shlex
 import sys
 import threading
 import time
@@ -23,6 +22,7 @@ from overweave.core.files import get_state_folder
 from overweave.core.printable import escape_unprintable
 from overweave.core.protocols import STEP_DONE, CallRecord, Progress
 
+from .logged_line import format_logged_line
 from .messages import shorten_path
 
 OUTPUT_LIMIT = 64 << 10
@@ -233,13 +233,15 @@ def _truncate_output(text: str) -> str:
 
 
 @contextlib.contextmanager
-def open_run_log(task: str, warn: Progress, *, may_change: bool = False) -> Iterator[RunLog]:
+def open_run_log(
+    task: str, warn: Progress, *, may_change: bool = False, command: str = ""
+) -> Iterator[RunLog]:
     """Yield a new log file for a run of ``task``, and record in it how the block ended.
 
     ``warn`` is told if the log can't be written. ``may_change`` says whether the run may change hosts. Any
-    error except a usage error gets a note with the log's path.
+    error except a usage error gets a note with the log's path. ``command`` is that of `exec` or `run`.
     """
-    header = f"overweave {__version__}, in {os.getcwd()}: {shlex.join(sys.argv)}"
+    header = f"overweave {__version__}, in {os.getcwd()}: {format_logged_line(sys.argv, command)}"
     log = RunLog(task, header, lambda message: warn("", message), may_change=may_change)
     try:
         yield log

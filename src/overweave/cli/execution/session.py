@@ -93,7 +93,9 @@ def open_session(
         pending.fleet = wanted
     exclusive = bool(task) and not read_only
     with contextlib.ExitStack() as stack:
-        log = stack.enter_context(open_run_log(c.task_name, progress, may_change=exclusive))
+        log = stack.enter_context(
+            open_run_log(c.task_name, progress, may_change=exclusive, command=c.remainder)
+        )
         progress.also = log.note
         if exclusive:
             stack.enter_context(progress.follow_change())

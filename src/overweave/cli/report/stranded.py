@@ -28,6 +28,10 @@ def describe_stranded(planned: ChangePlan, stranded: Sequence[Stranded]) -> Iter
             yield f"STOPPED on {source}, and not yet running on {target}: {', '.join(names)}"
     if not stranded:
         return
+    if planned.change.one_off:
+        # Its command line may have secrets.
+        yield "to finish: run the same command again"
+        return
     program, change = Path(sys.argv[0]).name.replace("__main__.py", "overweave"), planned.change
     words = [program, *sys.argv[1:]]
     yield f"to finish: `{shlex.join(words)}`"
