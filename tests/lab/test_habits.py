@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import time
 
 import pytest
 from tests.lab.bed import OVERWEAVE
@@ -12,8 +13,9 @@ from tests.lab.projects import Project, create_project_bed
 from tests.lab.swarms import extract_suggested_commands
 from tests.lab.test_proxy import await_status, read_page_files
 from tests.lab.traefik import ensure_traefik
+from tests.unit.cli.shell.test_compose_options import OPTIONS
 
-from overweave.cli.shell import habits, pointers
+from overweave.cli.shell import pointers
 from overweave.cli.shell.collection import collect
 from overweave.lab.program_image import create_program_image
 from overweave.lab.waiting import wait_for
@@ -27,6 +29,26 @@ WORKER = """\
 services:
   worker: {image: IMAGE, command: sleep 1d, stop_signal: KILL, environment: ["VERSION=${VERSION:-1}"]}
 """
+SLOW = """\
+services:
+  db:
+    image: IMAGE
+    volumes: ["/root/saves:/marks"]
+    command:
+      - sh
+      - -c
+      - trap 'kill $$!; sleep 13; echo saved >> /marks/db; exit' TERM; httpd -f -h /etc & wait
+  worker: {image: IMAGE, command: sleep 1d, stop_signal: KILL, depends_on: [db]}
+  deaf: {image: IMAGE, command: sleep 1d, stop_grace_period: 1s, profiles: [deaf]}
+  free:
+    image: IMAGE
+    volumes: ["/root/marks:/marks"]
+    command:
+      - sh
+      - -c
+      - trap 'sleep 2; wget -qO- db/hostname && echo called >> /marks/free; exit' TERM; sleep 1d & wait
+"""
+"""The database takes no more calls once it is told to stop, and needs more than Docker's 10 s."""
 
 
 @pytest.fixture(scope="module")
@@ -101,10 +123,9 @@ def test_printed_commands_work_when_typed_and_habits_do(bed):
             60,
             "a line of the log",
         )
-        stopped = type_command(bed, f"{start} stop -t 5 worker").ok()
+        type_command(bed, f"{start} stop -t 5 worker").ok()
         wait_for(lambda: "exited with code" in log.read_text(), 60, "the last line")
         follower.terminate()
-    assert "here, -t means the time limit of ssh" in stopped.err
     assert re.search(r"(?m)^[\d.]+  worker-1 exited with code", log.read_text()), log.read_text()
 
     assert (
@@ -114,6 +135,27 @@ def test_printed_commands_work_when_typed_and_habits_do(bed):
     type_command(bed, f"{start} down -y").ok()
     type_command(bed, find_command(type_command(bed, f"{start} start worker"), "up")).ok()
     assert "VERSION=1" in type_command(bed, f"{start} exec worker env").ok().out
+
+
+def test_services_stop_in_the_order_and_with_the_time_of_compose(bed):
+    slow = Project(bed, "slow")
+    slow.write({"compose.yaml": SLOW})
+    slow.up(*slow.place(db=1, worker=2, free=2)).ok()
+
+    def count_saves():
+        return slow.on(1, "cat /root/saves/db").count("saved")
+
+    assert "killed" not in slow.fab("stop", "-t", "60", "--yes").ok().said
+    assert (count_saves(), slow.on(2, "cat /root/marks/free").split()) == (1, ["called"])
+    slow.up("--profile=deaf", *slow.place(deaf=1)).ok()
+    began = time.monotonic()
+    slow.up("--profile=deaf", "--force-recreate", "--timeout=600", "db", "deaf").ok()
+    assert (count_saves(), time.monotonic() - began < 300) == (2, True)
+    for words in (("restart", "-t1"), ("up", "--yes", "--force-recreate", "-t1")):
+        assert "db had not stopped after 1 s, and was killed" in slow.fab(*words, "db").ok().said
+    slow.fab("stop", "-t0", "deaf").ok()
+    slow.fab("down", "--timeout=60", "--yes").ok()
+    assert (count_saves(), slow.on(2, "cat /root/marks/free").split()) == (3, ["called"] * 2)
 
 
 def test_second_project_joins_the_saved_inventory(bed):
@@ -131,20 +173,10 @@ def test_each_command_and_flag_of_compose_works_or_has_a_pointer(bed):
     commands = re.findall(r"(?m)^  ([a-z]+)  ", bed.do("host1", "docker compose --help"))
     assert {*commands} - {*tasks, *pointers.COMMANDS} == set()
     unknown = []
-    for task in sorted({*commands} & {*habits.COMPOSE_FLAGS}):
+    for task in sorted({*commands} & {*tasks}):
         flags = re.findall(
             r"(?m)^ {2,6}(?:(-\w), )?(--[\w-]+)", bed.do("host1", f"docker compose {task} --help")
         )
-        known = {*tasks[task].flags, *tasks[task].flags.aliases, *habits.COMPOSE_FLAGS[task]}
-        unknown += [
-            (task, flag)
-            for pair in flags
-            for flag in filter(None, pair)
-            if not (
-                flag in known
-                or pointers.find_option_advice(task, flag)
-                or (task, flag) in pointers.OTHER_MEANINGS
-            )
-        ]
-    # The loop over the words handles these two.
-    assert unknown == [("run", "-i"), ("run", "-p")]
+        known = {flag for entry in OPTIONS[task] for flag in entry.split()[0].split("|")}
+        unknown += [(task, flag) for pair in flags for flag in filter(None, pair) if flag not in known]
+    assert unknown == []

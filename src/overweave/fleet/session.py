@@ -21,6 +21,7 @@ from overweave.core.not_asked import (
 )
 from overweave.core.parallel import CancelFlag, ParallelResults, run_parallel
 from overweave.core.protocols import Activity, Progress, Recorder, discard_record
+from overweave.core.stop_limit import OWN_GRACE_PERIODS, StopLimit
 from overweave.core.waiting import SystemClock
 from overweave.remote.audit import Audit, NullAudit, Run
 from overweave.remote.clients.engine import EngineApi
@@ -59,6 +60,7 @@ class Session:
     - ``before_plans``: what gets each plan before it is applied, and may raise to prevent that, or return
       a plan to apply instead.
     - ``admitted``: the plans that this run has begun to apply.
+    - ``stop_limit``: how long the projects' containers have to stop, wherever this run stops them.
     """
 
     wanted: Fleet
@@ -78,6 +80,7 @@ class Session:
     is_dry_run: bool = False
     before_plans: list[Callable[[Plan], Plan | None]] = field(default_factory=list)
     admitted: list[Plan] = field(default_factory=list)
+    stop_limit: StopLimit = OWN_GRACE_PERIODS
 
     @property
     def fleet(self) -> Fleet:
@@ -234,6 +237,7 @@ def connect(
     offers_skipping: bool = False,
     meanwhile: Callable[[], object] = lambda: None,
     is_dry_run: bool = False,
+    stop_limit: StopLimit = OWN_GRACE_PERIODS,
 ) -> Iterator[Session]:
     """Connect to all hosts by ssh in parallel, yield a `Session`, and close the connections afterwards.
 
@@ -278,6 +282,7 @@ def connect(
             record=record,
             not_asked=UnreachableHosts(fleet.names) if skip_unreachable else None,
             is_dry_run=is_dry_run,
+            stop_limit=stop_limit,
         )
         if skip_unreachable:
             session.leave_out(collect_connection_errors(outcome))

@@ -50,4 +50,5 @@ def build_host_context(session: Session) -> StepContext:
         record=session.record,
         admit=session.admit,
         is_dry_run=session.is_dry_run,
+        stop_limit=session.stop_limit,
     )

@@ -217,6 +217,8 @@ def down(
     Keeps its volumes, also anonymous ones, its networks and its placement, so that `overweave up` starts it
     again as it was. With --files, only its data stays, for plain Compose.
 
+    -t or --timeout SECONDS is the time that containers have to stop, in place of their `stop_grace_period`.
+
     Example: overweave down
     """
     removal = Removal(volumes, networks, files, data_to)

@@ -36,6 +36,8 @@ def stop(
 
     Their containers stay, and `check` reports them until `start` or `up` starts them again.
 
+    -t or --timeout SECONDS is the time that containers have to stop, in place of their `stop_grace_period`.
+
     With --skip-unreachable, a service of a lost host is held: it does not serve when that returns, and only
     `up SERVICE` starts it again. That is for an old primary, whose standby you promote.
 
@@ -90,6 +92,9 @@ def restart(
 
     They keep their settings. `up --force-recreate` replaces them, where it can without downtime. The members
     of a set take turns, and none stops while another is away.
+
+    -t SECONDS is the time that containers have to stop, in place of their `stop_grace_period`.
+    Those with data have at least the time of --timeout.
 
     Example: overweave restart web
     """

@@ -110,6 +110,9 @@ def up(
     to the first host; --spread uses all hosts. A service that had data never starts without it, or on two
     copies of it, unless an option says so.
 
+    -t SECONDS is the time that containers have to stop, in place of their `stop_grace_period`. Those with
+    data have at least the time of --timeout, but not that of --wait-timeout, which is otherwise the same.
+
     Example: overweave up -H web1,web2,db1 --place db=db1 --place api=web1,web2
     """
     progress = Progress()

@@ -19,6 +19,7 @@ from invoke.parser.context import ParserContext
 from invoke.tasks import Call, Task
 
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
+from overweave.core.stop_limit import OWN_GRACE_PERIODS
 from overweave.core.wording import split_comma_list
 
 from . import messages
@@ -37,7 +38,10 @@ class FleetContext(Context):
     - ``host_names``: the ``-H`` list as it was typed.
     - ``remainder``: everything after ``--`` on the command line, for a shell.
     - ``own_ssh_config``: whether the user gave an ssh configuration with ``-S``.
+    - ``stop_limit``: what -t and --timeout say of the time that containers have to stop.
     """
+
+    stop_limit = OWN_GRACE_PERIODS
 
     def __init__(self, config: fabric.Config, **attributes: Any) -> None:
         super().__init__(config=config)
@@ -304,6 +308,7 @@ class FleetExecutor(Executor):  # type: ignore[misc]
                     # With a fabfile that does not `adopt` Fabric's program, only Invoke has read the words.
                     "remainder": getattr(self.core, "command", self.core.remainder),
                     "own_ssh_config": bool(self.core[0].args["ssh-config"].value),
+                    "stop_limit": getattr(self.core, "stop_limit", OWN_GRACE_PERIODS),
                 }
                 expanded += self.expand_calls(call.pre, False) if call.pre else ()
                 given = {name: self.core[0].args[name].value for name in ("hosts", *LOGIN_FLAGS)}

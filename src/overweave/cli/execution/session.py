@@ -118,6 +118,7 @@ def open_session(
                 offers_skipping=offers_skipping,
                 meanwhile=lambda: [import_module(name) for name in imports],
                 is_dry_run=dry_run,
+                stop_limit=c.stop_limit,
             )
         )
         begin(opened)

@@ -11,6 +11,7 @@ import shlex
 import signal
 import sys
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -33,6 +34,7 @@ from .leading_options import (
     split_leading_options,
 )
 from .screens import Screens
+from .stop_times import STOP_FLAG, TIME_FLAGS, take_stop_limit
 
 
 class CommandLine(Screens, ConfigurationReader):
@@ -40,7 +42,8 @@ class CommandLine(Screens, ConfigurationReader):
     the exit codes of docs/reference/reports.md."""
 
     core: Any
-    """The parsed global options, to which `parse_tasks` adds the ``command`` after ``--``."""
+    """The parsed global options, to which `parse_tasks` adds the ``command`` after ``--``, and may add a
+    ``stop_limit``."""
     adds_tasks = False
     """Whether our tasks join those of the fabfile."""
     typed: Sequence[str] = ()
@@ -82,6 +85,7 @@ class CommandLine(Screens, ConfigurationReader):
         if not (topic is not None or any(self.args[name].value for name in ("help", "list", "complete"))):
             with self._explain_parse_errors():
                 self._pass_leading_options(leading)
+                self._refuse_later_compose_flags(typed, plain)
 
     def _make_parser(self) -> Parser:
         """Return a parser for only the tasks that are typed, unless it is for help. It copies each task."""
@@ -130,16 +134,30 @@ class CommandLine(Screens, ConfigurationReader):
             return words
         if words[index] not in habits.COMPOSE_FLAGS:
             return [*words[:index], *habits.spell_out_project_flag(words[index:], tasks)]
+        rest = (
+            self.argv[self.argv.index("--") :] if "--" in self.argv and not self.args.complete.value else []
+        )
         with self._explain_parse_errors():
             translated, command = habits.translate_compose_words(
-                words[index:], _list_value_flags((*self.core_args(), *own))
+                [*words[index:], *rest], _list_value_flags((*self.core_args(), *own))
             )
-        for note in pointers.explain_other_meanings(words[index], translated):
-            print(self._format_before_parsing(note), file=sys.stderr)
-        if words[index] in printed_commands.COMMAND_TASKS:
-            rest = self.argv[self.argv.index("--") :] if "--" in self.argv else []
-            self.core.command = shlex.join([*command, *rest] if command else rest[1:])
+            translated, self.core.stop_limit = take_stop_limit(translated)
+        self.core.command = shlex.join(command)
         return [*words[:index], *spell_out_file_flags(translated)]
+
+    def _refuse_later_compose_flags(self, words: Sequence[str], plain: set[str]) -> None:
+        """Refuse the flags with two meanings after a task of Compose that follows another task. Further tasks
+        may follow it, so its words are not translated."""
+        names = {task.name for task in self.tasks}
+        for task in self.tasks[1:]:
+            if task.name in habits.COMPOSE_FLAGS.keys() - plain and task.name in words:
+                for word in takewhile(lambda word: word not in names, words[words.index(task.name) + 1 :]):
+                    pointers.refuse_other_meaning(task.name, flag := word.partition("=")[0])
+                    if flag == STOP_FLAG and flag in TIME_FLAGS.get(task.name, ()):
+                        raise UsageError(
+                            f"{task.name} takes {flag} only as the first task",
+                            hint="run it as a command of its own; --connect-timeout is the time limit of ssh",
+                        )
 
     def parse_cleanup(self) -> None:
         """Handle shell completion, --list and --help after parsing. Exit quietly if stdout is a closed

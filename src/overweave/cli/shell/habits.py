@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import shlex
@@ -13,6 +14,7 @@ from overweave.core.errors import UsageError
 from overweave.core.names import ALL_SERVICES
 
 from . import pointers
+from .stop_times import TIME_FLAGS
 
 HELP_FLAGS = ("-h", "--help")
 OUTPUT_FLAGS = ("-q", "--quiet", "-v", "--verbose", "--no-color", "--dry-run", "-y", "--yes")
@@ -26,14 +28,14 @@ SSH_FLAGS = ("-H", "-i", "-S")
 
 
 COMMAND_FLAGS = {
-    **dict.fromkeys(("-it", "-ti", "-t", "--interactive", "--tty"), ""),
-    **dict.fromkeys(("-T", "-iT", "-Ti", "--no-TTY"), "--no-tty"),
+    **dict.fromkeys(("-i", "-t", "--interactive", "--tty"), ""),
+    **dict.fromkeys(("-T", "--no-TTY"), "--no-tty"),
     "-u": "--user",
     "-w": "--workdir",
     "-e": "--env",
 }
 FILE_FLAG = {"-f": "--compose"}
-WAIT_FLAGS = FILE_FLAG | {"--wait": "", "--wait-timeout": "--timeout"}
+WAIT_FLAGS = FILE_FLAG | {"--wait": ""}
 QUIET_FLAGS = dict.fromkeys(("--quiet-pull", "--quiet-build"), "")
 COMPOSE_FLAGS = {
     "up": WAIT_FLAGS | QUIET_FLAGS | dict.fromkeys(("-d", "--detach", "--no-log-prefix", "--timestamps"), ""),
@@ -41,15 +43,16 @@ COMPOSE_FLAGS = {
     "logs": {"-f": "--follow", "-n": "--tail", "-t": "--timestamps"},
     "exec": COMMAND_FLAGS,
     "run": COMMAND_FLAGS | QUIET_FLAGS | {"--rm": ""},
-    "cp": {"-a": "--archive", "-L": "--follow-link", "--all": ""},
+    "cp": {"-a": "--archive", "-L": "--follow-link"},
     "down": FILE_FLAG | {"--remove-orphans": ""},
     "start": WAIT_FLAGS,
     **dict.fromkeys(("data", "releases", "rollback", "stop", "restart"), FILE_FLAG),
 }
 """Compose's options by task, with ours for them; "" for what the task does anyway."""
 PROJECT_FLAGS = {"-p": "--project", "--project-name": "--project", "--file": "--compose"}
-PORT_MAPPING = re.compile(r"[\d.:-]*:[\d-]+(/\w+)?")
-PULL_WORDS = (["always"], ["missing"], ["never"], ["policy"])
+PORT_MAPPING = re.compile(r"(.*:)?\d+(-\d+)?(/\w+)?")
+NEGATIVE_NUMBER = re.compile(r"-\d+")
+PULL_WORDS = (["always"], ["missing"], ["never"], ["policy"], ["build"])
 
 
 def expand_short_names(words: Sequence[str], tasks: Container[str]) -> list[str]:
@@ -64,33 +67,19 @@ def expand_short_names(words: Sequence[str], tasks: Container[str]) -> list[str]
 
 def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -> tuple[list[str], list[str]]:
     """Rewrite a task of `COMPOSE_FLAGS` with its arguments. Also return the command of `exec` or `run`, which
-    needs no ``--``. A service may have the name of a task, such as migrate, so no other task can follow."""
+    needs no ``--``. A service may have the name of a task, such as migrate, so no other task can follow.
+
+    Raises `UsageError` for a flag of Compose that would mean something else.
+    """
     task, *rest = words
-    flags, translated, has_service = COMPOSE_FLAGS[task] | PROJECT_FLAGS, [task], False
+    translated, has_service, takes_options = [task], False, True
     while rest:
         word = rest.pop(0)
-        if (
-            task in COMMAND_TASKS
-            and word == "-i"
-            and not (rest and os.path.isfile(os.path.expanduser(rest[0])))
-        ):
-            continue  # It is Docker's --interactive, and names no ssh key.
-        if (task, word) == ("run", "-p") and rest and PORT_MAPPING.fullmatch(rest[0]):
-            raise UsageError(
-                "here, -p names the project, and publishes no port",
-                hint=pointers.find_option_advice(task, "--publish"),
-            )
-        has_policy = word.startswith("--pull=") or (word == "--pull" and rest[:1] in PULL_WORDS)
-        if task in ("up", "run") and has_policy:
-            translated += _translate_pull(word.partition("=")[2] or rest.pop(0))
-        elif word.startswith("-") and (task, word) != ("cp", "-"):
-            name, equals, value = word.partition("=")
-            flag = f"{flags[name]}={value}" if equals and flags.get(name) else flags.get(word, word)
-            has_value = flag in takes_value and rest and (rest[0] == "-" or not rest[0].startswith("-"))
-            if has_value and flag == MOVE_FLAG:
-                translated.append(f"{flag}={rest.pop(0)}")
-            else:
-                translated += [flag, rest.pop(0)] if has_value else filter(None, [flag])
+        if takes_options and word == "--":
+            takes_options = False
+        elif takes_options and word.startswith("-") and (task, word) != ("cp", "-"):
+            translated += _translate_option(task, word, rest, takes_value)
+            has_service |= word.partition("=")[0] == "--service"
         elif task in ("down", "releases"):
             stop = f"; `overweave stop {shlex.quote(word)}` stops a service" if task == "down" else ""
             raise UsageError(
@@ -98,7 +87,7 @@ def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -
                 hint=f"choose one with --project or --compose{stop}",
             )
         elif task == "cp":
-            translated.append(f"--{'target' if has_service else 'source'}={word}")
+            translated.insert(1 + has_service, f"--{'target' if has_service else 'source'}={word}")
             has_service = True
         elif task in COMMAND_TASKS and has_service:
             return translated, [word, *rest]
@@ -106,6 +95,56 @@ def translate_compose_words(words: Sequence[str], takes_value: Container[str]) -
             translated.insert(1, f"--service={word}")
             has_service = True
     return translated, []
+
+
+def _translate_option(task: str, word: str, rest: list[str], takes_value: Container[str]) -> list[str]:
+    """Return our words for an option. Its value is taken from the ``rest``, and the flags that were joined
+    to it, as in -it, are put there."""
+    is_short = not word.startswith("--") and word[2:3] != "="
+    name, equals, value = (word[:2], "", word[2:]) if is_short else word.partition("=")
+    has_value = bool(equals or value)
+    argument = value if has_value else "".join(rest[:1])
+    pointers.refuse_other_meaning(task, name)
+    if (task, name) == ("run", "-p") and PORT_MAPPING.fullmatch(argument):
+        raise UsageError(
+            "here, -p names the project, and publishes no port",
+            hint=f"{pointers.find_option_advice(task, '--publish')}; --project takes any name",
+        )
+    if name == "--pull" and task in ("up", "run") and (equals or rest[:1] in PULL_WORDS):
+        return _translate_pull(value if equals else rest.pop(0))
+    flags, is_time = COMPOSE_FLAGS[task] | PROJECT_FLAGS, name in TIME_FLAGS.get(task, ())
+    is_key = name == "-i" and not (is_short and value) and _is_key_file(argument)
+    flag = name if is_key else flags.get(name, name)
+    if not (is_time or flag in takes_value):
+        if is_short and value:
+            rest.insert(0, f"-{value}")
+        elif equals and value != "true":
+            advice = "-T gives the command no terminal" if name in ("-t", "--tty") else "leave it out"
+            if name in flags:
+                raise UsageError(f"{name} takes no value here", hint=advice)
+            return [word]
+        return [flag] if flag else []
+    if (
+        not has_value
+        and rest
+        and (rest[0] == "-" or rest[0][:1] != "-" or NEGATIVE_NUMBER.fullmatch(rest[0]))
+    ):
+        value = rest.pop(0)
+        if not (is_time or flag == MOVE_FLAG or NEGATIVE_NUMBER.fullmatch(value)):
+            return [flag, value]
+        has_value = True
+    return [f"{flag}={value}" if has_value or is_time else flag]
+
+
+def _is_key_file(word: str) -> bool:
+    """Tell the ssh key after -i from the service after Compose's -i, which may have the name of a file."""
+    if "/" in word:
+        return True
+    with contextlib.suppress(OSError):
+        if os.path.isfile(word):
+            with open(word, "rb") as file:
+                return bool(re.match(rb"\s*(-----BEGIN .*PRIVATE KEY|ssh-|ecdsa-|sk-)", file.read(100)))
+    return False
 
 
 def spell_out_project_flag(words: Sequence[str], tasks: Container[str]) -> list[str]:

@@ -22,7 +22,7 @@ OPTION_GROUPS = {
     "The update": "force-recreate remove-orphans timeout drain watch-for keep-releases",
     "Data and mounted files": "move-data use-data start-empty leave-data replace-files delete-files",
     "Clusters": "members no-members risk-quorum",
-    "A project that already runs": "fetch-files drop-settings",
+    "A project that already runs": "fetch-files drop-settings any-commit",
     "The network": "backend network subnet mtu mode ipv6 encrypt no-encrypt replace-network "
     "monitor no-monitor",
     "The hosts": "inventory save-inventory vagrant accept-new-host-keys install-docker open-firewall "

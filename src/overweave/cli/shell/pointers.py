@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from overweave.core.errors import UsageError
 
 ON_A_HOST = "on the service's host, which `overweave ps` shows"
 COMMANDS = {
@@ -22,7 +22,7 @@ COMMANDS = {
     "build": "`overweave up` builds what has changed, and starts it",
     "create": "`overweave up` creates the containers, and starts them",
     "images": "`overweave ps` shows each container's image",
-    "kill": "`overweave stop SERVICE` stops it, and kills it after its `stop_grace_period`",
+    "kill": "`overweave stop -t 0 SERVICE` kills it",
     "ls": "`overweave ps`, in a folder without a project, lists all projects with their containers",
     "port": "`overweave ps` shows the published ports, and `overweave forward CONTAINER:PORT` reaches any",
     "pull": "`overweave up --pull` pulls the images, and updates the services whose image has changed",
@@ -36,7 +36,6 @@ COMMANDS = {
 }
 """The advice for each command."""
 
-GRACE_PERIOD = "`stop_grace_period` in the Compose file says how long a container has to stop"
 DETACHED = "it ends when the services are healthy; `overweave logs -f` follows them"
 IN_THE_FILE = "the container has its service's settings: give the Compose file a service with a profile"
 OPTIONS = {
@@ -61,8 +60,7 @@ OPTIONS = {
         "--scale": COMMANDS["scale"],
         "--watch": "run `overweave up` after each change: it sends only what differs",
     },
-    "down": {"--rmi": "`docker image prune` on a host removes its unused images", "--timeout": GRACE_PERIOD},
-    "stop": {"--timeout": GRACE_PERIOD},
+    "down": {"--rmi": "`docker image prune` on a host removes its unused images"},
     "restart": {"--no-deps": "`overweave stop SERVICE` and `overweave start SERVICE` touch no other service"},
     "ps": dict.fromkeys(
         ("--filter", "--format", "--services", "--status"), "`overweave ps --json` lists all, for programs"
@@ -85,21 +83,26 @@ OPTIONS = {
         "--env-from-file": "-e NAME passes on a variable of your shell",
         "--volume": IN_THE_FILE,
     },
+    "cp": {"--all": f"run `docker cp` for a container of `run`, {ON_A_HOST}"},
+    "watch": dict.fromkeys(
+        ("--no-up", "--prune"), "this task watches the network; run `overweave up` after each change of files"
+    ),
 }
 """The advice for each option, by task; "" has those of all tasks."""
 
-SSH_TIMEOUT = f"the time limit of ssh; {GRACE_PERIOD}"
 OTHER_MEANINGS = {
-    **{(task, "-t"): SSH_TIMEOUT for task in ("up", "down", "stop", "restart")},
-    **{(task, "-d"): f"--debug; {OPTIONS[task]['--detach']}" for task in ("exec", "run")},
-    ("down", "-v"): "--verbose; --volumes removes the volumes",
-    ("ps", "-q"): "--quiet; `overweave ps --json` lists the containers for programs",
-    ("run", "-l"): f"--list; {IN_THE_FILE}",
-    ("run", "-v"): "--verbose, and mounts nothing; `overweave cp` copies files",
-    ("up", "-V"): "--version, and renews no volume",
-    ("up", "-w"): f"--warn-only; {OPTIONS['up']['--watch']}",
+    **{(task, "-d"): OPTIONS[task]["--detach"] for task in ("exec", "run")},
+    ("down", "-v"): "type --volumes to remove the volumes with their data, or --verbose to see more",
+    **dict.fromkeys(
+        (("ps", "-q"), ("ps", "--quiet")),
+        "`overweave ps --json` lists the containers for programs; -q before the task hides the progress",
+    ),
+    ("run", "-l"): IN_THE_FILE,
+    ("run", "-v"): f"{IN_THE_FILE}; `overweave cp` copies files, and --verbose shows more",
+    ("up", "-V"): OPTIONS["up"]["--renew-anon-volumes"],
+    ("up", "-w"): OPTIONS["up"]["--watch"],
 }
-"""What the short flags of Compose mean here, and what replaces them."""
+"""The advice for the flags of Compose that the parser would take for Invoke's or ours."""
 
 
 def find_option_advice(task: str, word: str) -> str:
@@ -107,8 +110,10 @@ def find_option_advice(task: str, word: str) -> str:
     return (OPTIONS[""] | OPTIONS.get(task, {})).get(word.partition("=")[0], "")
 
 
-def explain_other_meanings(task: str, words: Sequence[str]) -> Iterator[str]:
-    """Yield a line for each flag among a task's words that means something else in Compose."""
-    for word in dict.fromkeys(words):
-        if meaning := OTHER_MEANINGS.get((task, word)):
-            yield f"note: here, {word} means {meaning}"
+def refuse_other_meaning(task: str, flag: str) -> None:
+    """Raise `UsageError` if a flag after a task would not mean what it means in Compose."""
+    if advice := OTHER_MEANINGS.get((task, flag)):
+        raise UsageError(f"after {task}, {flag} would not mean what it means in Compose", hint=advice)
+    # The parser would say so, too, but the option's value may be taken for a service before that.
+    if advice := OPTIONS.get(task, {}).get(flag):
+        raise UsageError(f"{task} has no option '{flag}'", hint=advice)

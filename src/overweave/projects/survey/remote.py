@@ -116,7 +116,7 @@ class RemoteProject:
             if request not in ALLOWED_IN_DRY_RUN:
                 raise WriteInDryRun(f"request {request.__name__}", host=host)
         opened = Request[Answer](self, run, host, request)
-        opened.send(REQUEST, (request.__name__, self.name, values, keywords))
+        opened.send(REQUEST, (request.__name__, self.name, values, keywords, run.stop_limit))
         return contextlib.closing(opened)
 
     def call(

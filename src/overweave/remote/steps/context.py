@@ -12,6 +12,7 @@ from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError
 from overweave.core.model import Store
 from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.protocols import Clock, Engine, Progress, Recorder, Writer, discard_record
+from overweave.core.stop_limit import OWN_GRACE_PERIODS, StopLimit
 from overweave.core.store_protocols import KeyValue
 from overweave.core.waiting import wait_until
 from overweave.remote.audit import Audit, NullAudit
@@ -43,6 +44,7 @@ class StepContext:
       restart.
     - ``admit``: returns the plan that may run, before its first step, or raises.
     - ``is_dry_run``: whether requests that would change a host are refused.
+    - ``stop_limit``: how long the projects' containers have to stop.
     """
 
     writers: Mapping[str, Writer]
@@ -59,6 +61,7 @@ class StepContext:
     record: Recorder = discard_record
     admit: Callable[[Plan], Plan] = lambda plan: plan
     is_dry_run: bool = False
+    stop_limit: StopLimit = OWN_GRACE_PERIODS
 
     def do(self, host: str, change: Change) -> CommandResult:
         """Run a changing command on a host. Raises `CommandFailed` if it fails."""

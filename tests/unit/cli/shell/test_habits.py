@@ -120,7 +120,7 @@ def test_y_means_yes(words):
         ("--dry-run up", "dry_run", True),
         ("up -d --wait --wait-timeout 30 --quiet-pull", "timeout", 30),
         ("exec --no-TTY db sh", "no_tty", True),
-        ("down --remove-orphans -v", "volumes", False),
+        ("-v down --remove-orphans", "volumes", False),
     ],
 )
 def test_flags_of_compose_become_ours(words, option, value):
@@ -136,7 +136,6 @@ def test_flags_of_compose_become_ours(words, option, value):
         ("up --scale=web=3", "`overweave up --place SERVICE=HOST1,HOST2`"),
         ("fail-over", "did you mean runbook.fail-over?"),
         ("failover", "did you mean runbook.fail-over?"),
-        ("stop --timeout 5", "`stop_grace_period`"),
         ("run -p 8080:80 web", "`overweave forward CONTAINER:PORT`"),
         ("down web", "`overweave stop web`"),
         ("--project-directory shop up", "-f takes the project's folder"),
@@ -145,24 +144,6 @@ def test_flags_of_compose_become_ours(words, option, value):
 def test_what_only_compose_has_gets_a_pointer(words, pointer):
     status, _, err = run_cli(*words.split())
     assert (status, pointer in err.splitlines()[1]) == (2, True), err
-
-
-@pytest.mark.parametrize(
-    ("words", "note"),
-    [
-        ("down -v", "-v means --verbose; --volumes"),
-        ("run -v web sh", "-v means --verbose"),
-        ("ps -q", "-q means --quiet"),
-        ("stop -t 5", "-t means the time limit of ssh"),
-        ("up -v", ""),
-        ("run web ls -v", ""),
-        ("logs -t", ""),
-    ],
-)
-def test_flag_with_another_meaning_gets_one_line(words, note, capsys):
-    parse_line(words)
-    lines = capsys.readouterr().err.splitlines()
-    assert [line.startswith(f"note: here, {note}") for line in lines] == [True] * bool(note)
 
 
 def test_user_task_is_listed_in_others_section():

@@ -1,4 +1,5 @@
-"""Answers the tool's requests. Each is the name of a function, the project's name, and arguments.
+"""Answers the tool's requests. Each is the name of a function, the project's name, arguments, and the
+time that containers have to stop.
 
 Arguments and answers travel as JSON, so a tuple arrives as a list, and a named one without its names.
 """
@@ -30,10 +31,11 @@ def answer_requests(
     kind, function = ANSWER, None
     with contextlib.suppress(EOFError, BrokenPipeError):
         while kind == ANSWER and function not in attaching:
-            request, name, values, keywords = json.loads(read_frame()[1])
+            request, name, values, keywords, stop_limit = json.loads(read_frame()[1])
             function = functions[request]
             try:
                 with open_project(function, name) as project:
+                    project.stop_seconds, project.data_stop_seconds = stop_limit
                     value = function(project, *values, **keywords)
             except Exception as e:
                 kind, value = FAILED, e.args if isinstance(e, Failure) else [f"{request} failed: {e}"]

@@ -17,6 +17,7 @@ from overweave.agent.project.base.state import get_label
 from overweave.agent.project.containers.console import attach_program
 from overweave.agent.project.files.staged_files import Staging, stage_files
 from overweave.agent.project.images.identity import inspect_image
+from overweave.agent.project.services.stopping import list_time_options
 
 from .staged_data import note_written_data
 
@@ -98,7 +99,7 @@ def remove_one_offs(project: HostProject) -> None:
         return [e["Id"] for e in _list_entries(project) if get_label(e, "project") == project.name]
 
     if ids := list_ids():
-        _remove_containers(ids)
+        _remove_containers(ids, project.stop_seconds)
     # Until Docker has ended a removal of its own, the volumes are in use.
     deadline = time.monotonic() + REMOVAL_SECONDS
     while list_ids():
@@ -111,7 +112,7 @@ def _list_entries(project: HostProject) -> list[Any]:
     return [e for e in project.engine.get("/containers/json?all=1") if is_one_off(e.get("Labels") or {})]
 
 
-def _remove_containers(names: list[str]) -> None:
+def _remove_containers(names: list[str], seconds: int | None = None) -> None:
     # Docker may be removing them by itself, or may not have created them yet, so both can fail.
-    run_program("", "docker", "stop", *names)
+    run_program("", "docker", "stop", *list_time_options(seconds), *names)
     run_program("", "docker", "rm", "--force", *names)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from typing import TYPE_CHECKING
 
 from overweave.agent.model.needs import JOB
 from overweave.agent.project.addresses.pins import Pinner
@@ -13,6 +14,11 @@ from overweave.agent.project.base.state import get_label
 from overweave.agent.project.comparison.mending import clear_leftovers
 from overweave.agent.project.readiness.waiting import Expectation, await_container
 from overweave.agent.runtime.start_errors import redact_start_error
+
+from .stopping import run_stops
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 TIES = ("depends_on", "links", "volumes_from", "network_mode", "pid", "ipc")
 """The settings from which Compose takes dependencies. `compose start` has no --no-deps."""
@@ -68,13 +74,20 @@ def _run_verb_unpinning(project: HostProject, services: list[str], *, restarts: 
 
 
 def _run_verb(project: HostProject, services: list[str], *, restarts: bool) -> None:
-    verb, defined = "restart" if restarts else "start", json.loads(project.render_files()).get("services", ())
+    if restarts:
+        run_stops(project, services, lambda own, options: _run_programs(project, "restart", own, options))
+    else:
+        _run_programs(project, "start", services, ())
+
+
+def _run_programs(project: HostProject, verb: str, services: Sequence[str], options: Sequence[str]) -> None:
+    defined = json.loads(project.render_files()).get("services", ())
     if known := [name for name in services if name in defined]:
         # Unlike Docker, Compose runs the services' hooks.
         untied = {name: [f"{key}: !reset null" for key in TIES] for name in known}
         with override_services(project, untied) as variables:
-            command = (verb, *["--no-deps"] * restarts, "--", *known)
+            command = (verb, *["--no-deps"] * (verb == "restart"), *options, "--", *known)
             project.run_compose(f"Compose can't {verb} {', '.join(known)}", *command, variables=variables)
     if others := [name for name in services if name not in defined]:
         ids = (entry["Id"] for entry in project.list_entries(others))
-        run_program(f"Docker can't {verb} {', '.join(others)}", "docker", verb, *ids)
+        run_program(f"Docker can't {verb} {', '.join(others)}", "docker", verb, *options, *ids)

@@ -15,6 +15,7 @@ from overweave.agent.runtime.serving import hide_containers
 
 from .hooks import read_stop_hooks, run_hooks
 from .replacement import drain_containers
+from .stopping import stop_containers
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -90,7 +91,7 @@ def stop_unless_changed(project: HostProject, services: Iterable[str]) -> None:
             drain_containers(shared, 0)
         for name, own in running.items():
             run_hooks(read_stop_hooks(project, name), own)
-        run_program("the containers can't be stopped", "docker", "stop", *ids)
+        stop_containers(project, ids)
     finally:
         hide_containers(())
     for name, change in compare_censuses(project, entries).items():

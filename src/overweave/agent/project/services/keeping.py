@@ -18,6 +18,7 @@ from overweave.agent.runtime.serving import hide_containers
 
 from .hooks import read_stop_hooks, run_hooks
 from .replacement import Rollout, RolloutOrder, drain_containers, restart_in_turns
+from .stopping import stop_containers, stop_with_compose
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -122,14 +123,14 @@ class Keeper:
         ids, running = [e["Id"] for e in surplus], [e["Id"] for e in surplus if e["State"] == "running"]
         drain_containers(running, drain)
         run_hooks(read_stop_hooks(project, service), running)
-        run_program("the containers can't be stopped", "docker", "stop", *ids)
+        stop_containers(project, ids)
         hide_containers(())
         rescue_files(project, surplus, self._order["copied"])
         run_program("the containers can't be removed", "docker", "rm", *ids)
 
     def _recreate_with_files(self, service: str) -> None:
         project = self._project
-        project.run_compose("the containers can't be stopped", "stop", "--", service)
+        stop_with_compose(project, [service])
         try:
             rescue_files(project, project.list_entries([service]), self._order["copied"], is_due=True)
         except Failure:

@@ -38,6 +38,7 @@ from .hooks import Hook, run_hooks
 from .keeping import Keeper, KeepingOrder, is_edited
 from .replacement import Rollout, RolloutOrder, drain_containers, replace_containers
 from .starts import Starter
+from .stopping import stop_containers, stop_with_compose
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
@@ -228,7 +229,7 @@ def stop_services(project: HostProject, services: Sequence[str]) -> None:
     # Unlike the list, an inspection waits for a start that is under way.
     found = (project.engine.get(f"/containers/{e['Id']}/json") for e in project.list_entries(services))
     if ids := [c["Id"] for c in found if c and c["State"]["Status"] not in STOPPED]:
-        run_program("the containers can't be stopped", "docker", "stop", *ids)
+        stop_containers(project, ids)
     # Also of a project that was started by hand: nothing else leads to the anonymous volumes of a removed
     # container.
     if used:
@@ -240,11 +241,11 @@ def stop_services(project: HostProject, services: Sequence[str]) -> None:
 
 def _stop_with_compose(project: HostProject, services: Sequence[str]) -> None:
     try:
-        project.run_compose("Compose can't stop them", "stop", "--", *services)
+        stop_with_compose(project, services)
     except Failure:
         # It refuses all services if the files lack one, and the others may have hooks.
         for service in services if services[1:] else ():
-            project.run_compose("", "stop", "--", service)
+            stop_with_compose(project, [service], "")
 
 
 def remove_services(

@@ -19,8 +19,10 @@ from overweave.agent.project.data.rescues import hand_over_rescues
 from overweave.agent.project.files.mount_labels import label_mounts
 from overweave.agent.runtime.serving import hide_containers, read_passes
 
+from .stopping import run_stops, stop_with_compose
+
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
     from overweave.agent.project.comparison.mending import FurtherNetworks
 
@@ -52,7 +54,15 @@ class Starter:
         if words := sorted(names):
             command = (*UP_WORDS, *["--no-deps"] * self._no_deps, *options)
             failure = f"Compose can't start {', '.join(words)}"
-            self._project.run_compose(failure, *command, "--", *words, variables=variables)
+
+            def run(own: Sequence[str], timing: Sequence[str]) -> None:
+                self._project.run_compose(failure, *command, *timing, "--", *own, variables=variables)
+
+            if "--no-recreate" in options:
+                run(words, ())
+            else:
+                # The others' call could replace a service that they depend on.
+                run_stops(self._project, words, run, data_first=True)
 
     def foresee_recreations(self, names: Collection[str]) -> set[str] | None:
         """Return those of the services that Compose would recreate by itself; None if it can't say."""
@@ -145,14 +155,13 @@ class Starter:
     def restart_services(self, names: Collection[str]) -> None:
         """Stop services, and start them with their present settings."""
 
-        def stop() -> None:
-            self._project.run_compose("the containers can't be stopped", "stop", "--", *names)
-
         def is_stopped(name: str) -> bool:
             return all(entry["State"] in STOPPED for entry in self._project.list_entries([name]))
 
         if names:
-            _follow_up(stop, names, is_stopped, self.renew_services)
+            _follow_up(
+                lambda: stop_with_compose(self._project, names), names, is_stopped, self.renew_services
+            )
 
 
 def ask_for_recreations(
