@@ -143,7 +143,7 @@ def test_optional_env_file_that_a_container_has_made_is_not_read(site, written, 
     assert not site.type("up").plan
 
 
-def test_optional_env_file_that_a_clone_lacks_is_read_as_it_was_shipped(site):
+def test_optional_env_file_that_was_deleted_is_not_read_when_a_container_makes_it_again(site):
     optional = {"path": "local.env", "required": False}
     site.write({"local.env": "PW=1\n"}, web={"volumes": [".:/app"], "env_file": [optional]})
     site.type("up")
@@ -151,4 +151,4 @@ def test_optional_env_file_that_a_clone_lacks_is_read_as_it_was_shipped(site):
     site.type("up")
     assert not site.type("up").plan
     site.a.do(f"echo PLANTED=1 >> {FOLDER}/local.env")
-    assert read_as_compose(site.a, "local.env") == "PW=1\n"
+    assert read_as_compose(site.a, "local.env") == ""

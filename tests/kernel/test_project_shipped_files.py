@@ -6,8 +6,10 @@ import re
 import shutil
 
 import pytest
-from tests.kernel.test_project_deployers import offer_git, run_git  # noqa: F401
+from tests.kernel.project_fleet import tool
+from tests.kernel.project_fleet.clones import offer_git, run_git
 from tests.kernel.test_project_files import FOLDER, Site
+from tests.kernel.test_project_runs import run
 
 from overweave.core.errors import OverweaveError, Refused
 
@@ -42,7 +44,8 @@ class Repository(Site):
 
 
 @pytest.fixture
-def site(project_hosts, tmp_path):
+def site(project_hosts, tmp_path, monkeypatch):
+    offer_git(tmp_path / "bin", monkeypatch)
     site = Repository(project_hosts, tmp_path / "shop")
     site.write({".gitignore": "*.key\n*.env\n"})
     run_git(site.folder, "init")
@@ -98,6 +101,27 @@ def test_service_does_not_move_without_a_lacking_file(site):
     site.a.do("rm /srv/overweave/.state/shop.releases/files/*")
     with pytest.raises(Refused, match=r"certs/tls\.key"):
         site.clone().type("up --place web=b")
+
+
+def test_clone_does_not_replace_a_lost_host_without_knowing_its_files(site):
+    site.write(CERTS, web={"volumes": ["./certs:/certs:ro"]}, db={})
+    site.commit()
+    site.type("up --place web=a --place db=b")
+
+    def plan_move(checkout, options=""):
+        return tool.plan_words([site.b, site.c], checkout.folder, f"--place web=b {options}", away=["a"]).plan
+
+    with pytest.raises(Refused, match=r"web has run with other files in \./certs"):
+        plan_move(clone := site.clone())
+    assert plan_move(site)
+    assert plan_move(clone, "--drop-settings")
+
+
+def test_one_off_container_of_a_clone_sees_the_lacking_files_beside_its_new_ones(site):
+    deploy(site, CERTS, "./certs:/certs:ro")
+    (clone := site.clone()).write({"certs/list": "new"})
+    seen = run(clone, "web", from_files=True)[2]
+    assert (seen["/certs/list"], seen["/certs/old/tls.key"]) == ("new", "older")
 
 
 def test_lacking_file_of_a_writable_mount_moves_as_data(site):

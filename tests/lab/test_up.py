@@ -184,7 +184,7 @@ def test_project_starts_in_order_and_updates_only_what_changed(hosts_and_backend
     with shop.expect_restarts("migrate@1", "api@1", "web@1"):
         held = shop.up(**SHELL)
     assert (held.status, "--replace-files=www/seed" in held.out) == (1, True), held
-    assert shop.on(1, "cd www; echo *; cat *") == "index.html old seed upload\ntwowritten\n"
+    assert shop.on(1, "cd www; echo *; cat *") == "index.html seed upload\ntwowritten\n"
 
     shop.on(2, "echo 'cat /run/secrets/key; echo; exit 3' > start")
     shop.on(2, "docker update --restart always $(docker compose ps -q api)")

@@ -27,10 +27,10 @@ from overweave.remote.facts.base.parsing import translate_parse_errors
 def settle_missing_files(session: Session, decided: Decisions) -> Decisions:
     """Return the decisions with a project that says why each shipped file is missing. It has the lacking ones
     that a host needs, and has not got. Raises `Refused`."""
-    if not any(state.shipped for state in decided.states.values()):
-        return decided
     found, bundle = MissingFiles(decided), decided.bundle
-    raise_refusals([*found.refuse_lacking_env_files()])
+    raise_refusals([*found.refuse_lacking_env_files(), *found.refuse_unknown_files()])
+    if not found.entries:
+        return decided
     named = decided.intent.choices.deleted_paths
     lacking = {
         path: _describe_file(found.entries[path])

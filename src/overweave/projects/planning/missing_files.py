@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import NamedTuple
 
+from overweave.agent.model.data_keys import describe_path
 from overweave.agent.model.releases import ROLLBACK, UNDO, list_lineage
 from overweave.agent.model.shipping import (
     ABSENT,
@@ -109,19 +110,41 @@ class MissingFiles:
             yield Refused(
                 f"{self._bundle.name} runs with env files that are missing here: "
                 + to_safe_line(join_first_items([*names], 5), 500),
-                hint="copy them from the checkout that has deployed them. `overweave up --drop-settings` "
-                "goes on without them",
+                hint="copy them from the checkout that has them; --drop-settings goes on without them",
             )
+
+    def refuse_unknown_files(self) -> Iterator[Refused]:
+        """Yield a refusal for each service that another checkout has deployed with other files, if none of
+        its hosts can say whether this one lacks some."""
+        if self._intent.target or self._intent.drops_settings or not self._intent.away:
+            return
+        history, placed = find_history(self._states), find_placement(self._states)["services"]
+        origin = next((release.get("origin") for release in list_lineage(history)), None)
+        if not origin or origin["clone"] == Clone(self._bundle.path).key:
+            return
+        for name in sorted(self._bundle.services.keys() & placed.keys() & history["running"].keys()):
+            digest = history["running"][name]["sources"]
+            paths = [use.path for use in self._uses if use.service == name and use.is_read_only]
+            is_unknown = paths and self._states.keys().isdisjoint(placed[name])
+            if is_unknown and digest not in ("", self._bundle.digest_sources(name)):
+                names = join_first_items([*map(describe_path, paths)], 5)
+                yield Refused(
+                    f"{name} has run with other files in {to_safe_line(names, 500)}, and none of its hosts "
+                    "answers. This checkout may lack some that git ignores",
+                    hint="run this in the checkout that has deployed it; --drop-settings goes on without",
+                )
 
     @cached_property
     def _env_files(self) -> dict[str, str]:
-        """The optional env files that are missing, each with a service whose host has it."""
+        """The optional env files that are missing, each with a service that has been started with it."""
         return {
             path: name
             for name, service in self._bundle.services.items()
             for path in _list_missing_env_files(service)
             for host in find_placement(self._states)["services"].get(name, ())
-            if host in self._states and path in self._states[host].shipped
+            if (state := self._states.get(host)) and path in state.shipped
+            if (started := state.record["started"].get(name)) is None
+            or started["settings"] != service.settings
         }
 
     @cached_property
