@@ -27,6 +27,7 @@ from .draining import Drain
 from .hooks import read_stop_hooks, run_hooks
 from .standby import StandbyVisits
 from .starts import Starter
+from .stopping import stop_containers
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -189,7 +190,7 @@ def restart_in_turns(project: HostProject, rollout: Rollout, starter: Starter, s
         if running := [entry["Id"] for entry in entries if entry["Id"] in ids and entry["State"] != "exited"]:
             drain_containers(running, rollout.drain)
             run_hooks(hooks, running)
-            run_program("the containers can't be stopped", "docker", "stop", *running)
+            stop_containers(project, running)
         try:
             starter.start_created([rollout.service], *_list_scale_options({rollout.service: len(entries)}))
             for key in ids:
@@ -348,7 +349,7 @@ def _retire_containers(project: HostProject, rollouts: Sequence[Rollout]) -> Non
     for rollout in (rollout for rollout in rollouts if rollout.has_hooks and rollout.leaving):
         run_hooks(read_stop_hooks(project, rollout.service), rollout.leaving)
     if ids := [key for rollout in rollouts for key in rollout.leaving]:
-        run_program("the old containers can't be stopped", "docker", "stop", *ids)
+        stop_containers(project, ids, "the old containers can't be stopped")
         for rollout in rollouts:
             rollout.rescue_files(project, rollout.leaving)
         _remove_containers(ids)
@@ -396,7 +397,7 @@ def settle_updates(project: HostProject, drain: float, copied: Copied) -> None:
         leaving += (entry for entry in others if has_server or entry["State"] != "running")
     if running := [entry["Id"] for entry in leaving if entry["State"] == "running"]:
         drain_containers(running, drain)
-        run_program("the containers can't be stopped", "docker", "stop", *running)
+        stop_containers(project, running)
     rescue_files(project, (entry for entry in leaving if entry["State"] != "created"), copied)
     _remove_containers(entry["Id"] for entry in leaving)
     _close_journal(project, list(project.record["journal"]))
