@@ -7,12 +7,14 @@ import sys
 import pytest
 from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.adoption_history import BEGINNINGS, AdoptionHistory
+from tests.kernel.project_fleet.clones import offer_git
 from tests.kernel.project_fleet.disk_history import LAYOUTS, DiskHistory
 from tests.kernel.project_fleet.handwork_history import HandworkHistory
 from tests.kernel.project_fleet.history import History, run_history
 from tests.kernel.project_fleet.hold_history import HoldHistory
 from tests.kernel.project_fleet.member_history import MemberHistory
 from tests.kernel.project_fleet.replica_history import ReplicaHistory
+from tests.kernel.project_fleet.team_history import TeamHistory
 from tests.lab.test_released import extract_release
 
 from overweave.core.errors import Interrupted
@@ -24,6 +26,7 @@ ADOPTION_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", len(BEGINNINGS)))
 HANDWORK_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "3"))
 MEMBER_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "4"))
 REPLICA_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "3"))
+TEAM_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "2"))
 HOLD_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "2"))
 
 
@@ -72,6 +75,15 @@ def test_no_history_leaves_a_hold_for_more_than_a_minute(project_hosts, seed):
     history = run_history(project_hosts, seed, 8, HoldHistory)
     assert not history.broken, "\n".join([*history.log, *history.broken])
     assert history.orphans
+
+
+@pytest.mark.parametrize("seed", range(TEAM_SEEDS))
+def test_no_history_with_several_checkouts_loses_a_file_or_opens_a_port(
+    project_hosts, seed, tmp_path, monkeypatch
+):
+    offer_git(tmp_path / "bin", monkeypatch)
+    history = run_history(project_hosts, seed, 8, TeamHistory)
+    assert not history.broken, "\n".join([*history.log, *history.broken])
 
 
 @pytest.mark.long
