@@ -18,6 +18,7 @@ from overweave.core.printable import to_safe_line
 from .decode import find_odd_characters
 from .expansion import Budget, weigh_text
 from .plain import DEPTH_LIMIT, PlainScalar, make_duplicate_key_error, make_too_deep_error
+from .yaml_anchors import mask_anchors
 
 SIZE_LIMIT = 8 << 20
 """The maximum number of characters. Ten thousand hosts with all keys have 3 million."""
@@ -35,34 +36,54 @@ class TextLoader(Composer, yaml.CBaseLoader):
     """Builds a tree in which every scalar is a string. libyaml parses, but Python's composer takes the place
     of its own, which refuses an anchor that is defined again. YAML and Compose allow that."""
 
-    def __init__(self, text: str | bytes, noun: str = "inventory") -> None:
-        yaml.CBaseLoader.__init__(self, text)
+    def __init__(self, text: str, noun: str = "inventory") -> None:
+        masked, names = mask_anchors(text, Budget(noun))
+        yaml.CBaseLoader.__init__(self, masked)
         Composer.__init__(self)
+        self._anchor_names = iter(names)
         self._budget = Budget(noun)
 
     def compose_node(self, parent: Any, index: Any) -> Any:
         # A node takes 900 bytes, so the limit must hold before the tree is whole.
         self._budget.spend(1)
         event: Any = self.peek_event()
+        if event.anchor:
+            event.anchor = next(self._anchor_names, event.anchor)
         if event.anchor and not isinstance(event, yaml.AliasEvent):
             self.anchors.pop(event.anchor, None)
         return super().compose_node(parent, index)
+
+    def get_filled_node(self) -> yaml.Node | None:
+        """Return the only document that has anything in it, as between two lines of `---`."""
+        filled = None
+        while self.check_node():
+            node: Any = self.get_node()
+            if isinstance(node, yaml.ScalarNode) and not (node.value or node.style):
+                continue
+            if filled:
+                raise BadInventory(
+                    f"line {_get_line_number(node)}: a second document begins here",
+                    hint="remove the `---` before it, or give each a file of its own",
+                )
+            filled = node
+        return filled
 
 
 class NotYaml(BadInventory):
     """The text breaks YAML's grammar."""
 
 
-def compose_yaml(text: str, noun: str = "inventory") -> yaml.Node | None:
-    """Parse the document into a tree of nodes, or return None if it is empty. Raises `NotYaml`, and
-    `InventoryError` if it is too large."""
+def compose_yaml(text: str, noun: str = "inventory", *, skips_empty: bool = True) -> yaml.Node | None:
+    """Parse the document into a tree of nodes, or return None if it is empty. With ``skips_empty``, empty
+    documents may stand around it. Raises `NotYaml`, and `InventoryError` if it is too large."""
     if len(text) > SIZE_LIMIT:
         raise BadInventory(f"is larger than {SIZE_LIMIT >> 20} million characters, which no inventory is")
     if "\t" in text:
         # YAML takes a tab for the beginning of something, even if nothing follows it.
         text = "\n".join(line if line.strip(" \t") else "" for line in text.split("\n"))
     try:
-        return TextLoader(text, noun).get_single_node()
+        loader = TextLoader(text, noun)
+        return loader.get_filled_node() if skips_empty else loader.get_single_node()
     except yaml.MarkedYAMLError as e:
         if "maximum nesting" in str(e.problem):
             raise make_too_deep_error() from e

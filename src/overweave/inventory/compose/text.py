@@ -102,7 +102,8 @@ def read_document(path: Path, budget: ProjectBudget | None = None) -> dict[str, 
 def parse_document(text: str, path: Path, budget: ProjectBudget | None = None) -> dict[str, Any]:
     """Do what `read_document` does, given the file's text."""
     try:
-        node = compose_yaml(text, NOUN)
+        # Compose refuses an empty document, too.
+        node = compose_yaml(text, NOUN, skips_empty=False)
         document = _LocatingConverter(path, budget or ProjectBudget()).convert(node, 0) if node else {}
     except InventoryError as e:
         raise _adapt_error(path, e) from e
@@ -114,8 +115,8 @@ def parse_document(text: str, path: Path, budget: ProjectBudget | None = None) -
 def list_top_keys(path: Path) -> set[str]:
     """Return the outermost keys of any YAML file, or none if it can't be read."""
     try:
-        nodes = list(yaml.compose_all(path.read_bytes(), TextLoader))
-    except (OSError, yaml.YAMLError, RecursionError, TooManyValues):
+        nodes = list(yaml.compose_all(decode_text(path.read_bytes()), TextLoader))
+    except (OSError, yaml.YAMLError, RecursionError, InventoryError):
         return set()
     keys = (key for node in nodes if isinstance(node, yaml.MappingNode) for key, _ in node.value)
     return {key.value for key in keys if isinstance(key, yaml.ScalarNode)}
@@ -127,7 +128,10 @@ def _adapt_error(path: object, error: InventoryError) -> ComposeError:
         return LimitExceeded(f"{path}: {error.message}", hint=error.hint)
     if "another document" in error.message:
         line = error.message.partition(":")[0]
-        hint = "give each a file of its own, and name them as --compose BASE:OVERRIDE"
+        hint = (
+            "remove a `---` that nothing follows; or give each a file of its own, and name them as "
+            "--compose BASE:OVERRIDE"
+        )
         return ComposeError(f"{path}, {line}: the file has several documents", hint=hint)
     return ComposeError(f"{path}: {error.message}", hint="" if error.hint == error.usual_hint else error.hint)
 
