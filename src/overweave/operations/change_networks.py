@@ -19,13 +19,13 @@ from overweave.fleet.session import Session
 from overweave.network.units.monitor import plan_monitor_program_update
 from overweave.projects.change.model import Networks
 from overweave.projects.change.networks import (
+    check_network_sizes,
     list_lacking,
     list_summaries,
     plan_shutting_out,
     require_fitting_fleet,
     require_kept_reliance,
     require_readmitted_hosts,
-    warn_of_small_networks,
 )
 from overweave.projects.change.plan import ChangePlan
 from overweave.remote.steps import Plan, Stage, make_plan
@@ -157,7 +157,7 @@ def _make_deployment(planned: ChangePlan) -> Deploy:
 def _check_network_plan(session: Session, planned: ChangePlan, plan: Plan) -> None:
     require_fitting_fleet(planned, session.found)
     require_kept_reliance(planned, session.found, plan)
-    warn_of_small_networks(session, planned, plan)
+    check_network_sizes(session, planned, plan)
 
 
 def _plan_completion(session: Session, planned: ChangePlan) -> Plan:

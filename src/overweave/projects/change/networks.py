@@ -39,11 +39,14 @@ from overweave.remote.steps import CreateNetwork, Plan, make_plan
 
 from .model import Checkout, Networks
 from .network_stops import list_replaced_containers
+from .occupancy import list_overfull_networks
 from .plan import ChangePlan
 
 
-def warn_of_small_networks(session: Session, planned: ChangePlan, plan: Plan) -> None:
-    """Warn of the networks that a plan creates too small."""
+def check_network_sizes(session: Session, planned: ChangePlan, plan: Plan) -> None:
+    """Warn of the networks that a plan creates too small for lasting addresses. Raises `Refused` for any that
+    is too small for the containers."""
+    raise_refusals([*list_overfull_networks(planned.projects, session.found, plan)])
     for project in planned.projects:
         for doubt in find_small_networks(project.name, project.demands, plan.steps):
             session.progress("", f"warning: {doubt.note}")
