@@ -142,6 +142,7 @@ def confuse_containers(bed):
     for name in NETWORKS:
         for host, project in (("host1", "one"), ("host2", "two")):
             options = f"--network {name} --network-alias db -l com.docker.compose.project={project}"
+            options += " -l com.docker.compose.service=db"
             run_idle_container(bed, host, f"{name}-{project}", f"-l test {options}")
         run_idle_container(bed, "host2", f"{name}-side", f"-l test --network container:{name}-two")
     bed.do("host2", "docker restart $(docker ps -qf name=-two)")

@@ -13,6 +13,9 @@ JOB, AWAITED, SERVER = "job", "awaited", "server"
 Any other service may also end well at once."""
 MEMBER = "member"
 """The role of one that has served, and may be unhealthy for as long as its cluster takes to recover."""
+MISSING, EMPTY, FOLDER, FILE = "missing", "empty", "folder", "file"
+"""What a host has at a mounted path. Docker makes an empty folder for one that is missing. A socket and a
+device count as files."""
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "i386": "386", "armhf": "arm", "armel": "arm"}
 """Docker's words for the kernel's and the distributions'."""
 
@@ -49,13 +52,15 @@ class Holder(NamedTuple):
 
 class Needs(TypedDict):
     """What the services need of a host: free `Ports`, free containers' ``names``, and existing ``paths`` and
-    ``volumes``. Docker would create the ``mounted`` paths, as empty folders."""
+    ``volumes``. Docker would create the ``mounted`` paths, as empty folders. Others may have their names on
+    the ``networks``."""
 
     ports: Sequence[tuple[str, int, int, str]]
     paths: Sequence[str]
     names: Sequence[str]
     volumes: Sequence[str]
     mounted: Sequence[str]
+    networks: Sequence[str]
 
 
 class Inputs(TypedDict):

@@ -13,7 +13,8 @@ from overweave.agent.model.addresses import AddressSurvey
 from overweave.agent.model.drain_mark import Drain
 from overweave.agent.model.host_health import HostHealth
 from overweave.agent.model.mount_paths import locate_mount
-from overweave.agent.model.needs import Inputs, Needs, Ports
+from overweave.agent.model.needs import EMPTY, FILE, FOLDER, MISSING, Inputs, Needs, Ports
+from overweave.agent.model.network_names import NameSurvey
 from overweave.agent.model.placement import ProjectRecord
 from overweave.agent.model.reliance import Reliance
 from overweave.agent.model.visits import VisitOrder
@@ -28,6 +29,7 @@ from overweave.agent.project.base.state import (
 )
 from overweave.agent.project.comparison.recording import compare_project, complete_shapes
 from overweave.agent.project.containers.evidence import read_last_words
+from overweave.agent.project.containers.network_names import survey_names
 from overweave.agent.project.containers.port_settings import survey_named_ports
 from overweave.agent.project.containers.ports import (
     describe_holder,
@@ -64,7 +66,8 @@ class NeedsReport(TypedDict):
     missing_addresses: list[str]
     missing_paths: list[str]
     missing_volumes: list[str]
-    empty_paths: list[str]
+    path_kinds: dict[str, str]
+    network_names: NameSurvey
 
 
 class ProjectReport(NeedsReport):
@@ -185,9 +188,10 @@ def _inspect_needs(
     names: Sequence[str],
     volumes: Sequence[str],
     mounted: Sequence[str],
+    networks: Sequence[str],
 ) -> NeedsReport:
-    """Return which of the ports and containers' names are taken, and which paths and volumes are missing."""
-    entries = project.engine.get("/containers/json?all=1") if ports or names else []
+    """Return which of the ports and names are taken, and which paths and volumes are missing."""
+    entries = project.engine.get("/containers/json?all=1") if ports or names or networks else []
     wanted = [Ports(*row) for row in ports]
     return {
         "port_holders": find_port_holders(entries, wanted),
@@ -195,17 +199,17 @@ def _inspect_needs(
         "missing_addresses": list_missing_addresses(wanted),
         "missing_paths": [path for path in paths if not _has_path(project, path)],
         "missing_volumes": [name for name in volumes if not project.engine.get(f"/volumes/{name}")],
-        "empty_paths": [path for path in mounted if _is_empty(locate_mount(project.record, path))],
+        "path_kinds": {path: _classify_path(locate_mount(project.record, path)) for path in mounted},
+        "network_names": survey_names(project, entries, networks),
     }
 
 
-def _is_empty(path: str) -> bool:
-    """Return whether a path is missing, or is a folder such as Docker makes for one that is."""
+def _classify_path(path: str) -> str:
     if not os.path.isdir(path):
-        return not os.path.exists(path)
+        return FILE if os.path.exists(path) else MISSING
     with contextlib.suppress(OSError), os.scandir(path) as entries:
-        return not any(entries)
-    return False
+        return FOLDER if any(entries) else EMPTY
+    return FOLDER
 
 
 def _has_path(project: HostProject, path: str) -> bool:

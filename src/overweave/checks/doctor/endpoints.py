@@ -1,4 +1,4 @@
-"""Addresses, MACs and names that several containers have."""
+"""Addresses and MACs that several containers have."""
 
 from __future__ import annotations
 
@@ -6,17 +6,13 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address
 
 from overweave.agent.model.docker_insides import DATA_ROOT, NETWORK_DATABASE
-from overweave.checks.probing.syn_verdicts import format_sorted_names
 from overweave.core.findings import error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.model import ANCHOR_LABEL
-from overweave.core.printable import to_safe_line
 from overweave.fleet.fault import Fault
-from overweave.fleet.networks import list_networks
 from overweave.fleet.places import ContainerPlace, Places
-from overweave.fleet.session import Session
 from overweave.network.planning import pins
-from overweave.remote.facts.docker.attachments import Attachment, inspect_aliases
+from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import HoldAddresses, RejoinNetwork
 
@@ -165,86 +161,3 @@ def make_rejoin_step(
         is_pinned=is_pinned,
         takes_any=takes_any,
     )
-
-
-def gather_aliases(session: Session, live: Live) -> dict[str, frozenset[str]]:
-    """Gather the aliases of the Compose containers that `check_alias_collisions` compares, by endpoint."""
-    members = dict.fromkeys(member for _, members in _iter_dns_scopes(live) for member in members)
-    wanted = group_by_key((host, attachment) for host, attachment in members if attachment.project)
-    found = session.each(wanted, lambda host: inspect_aliases(session.hosts[host].engine, wanted[host]))
-    return {
-        endpoint: names for host_aliases in found.all().values() for endpoint, names in host_aliases.items()
-    }
-
-
-def check_alias_collisions(live: Live, places: Places) -> Iterator[Fault]:
-    """Report names that resolve to containers of several Compose projects.
-
-    Compose makes a service's name an alias on each of its networks, and an overlay has one DNS for all
-    projects. Replicas share their alias on purpose.
-    """
-    for network_ids, members in _iter_dns_scopes(live):
-        holders = group_by_key(
-            (name, (host, attachment))
-            for host, attachment in members
-            for name in attachment.names(live.aliases)
-        )
-        for name, owners in sorted(holders.items()):
-            on_overlay = [attachment for _, attachment in owners if attachment.network in network_ids]
-            if on_overlay and len({attachment.project for _, attachment in owners}) > 1:
-                yield _make_alias_fault(name, on_overlay[0].network_name, owners)
-
-
-def _make_alias_fault(name: str, network: str, holders: list[tuple[str, Attachment]]) -> Fault:
-    """Build the warning that containers of several Compose projects (``holders``) share a DNS name on a
-    network."""
-    by_project = group_by_key(
-        (attachment.project, f"{attachment.container} on {host}") for host, attachment in holders
-    )
-    owners = "; ".join(
-        f"{f'project {project}' if project else 'outside of Compose'}: {format_sorted_names(containers)}"
-        for project, containers in sorted(by_project.items())
-    )
-    name = to_safe_line(name, 60)
-    finding = warning(
-        "endpoints.aliases",
-        f"the name {name} has several owners for containers on {network} ({owners})",
-        matters="requests for it can reach the containers of another project (moby#41532)",
-        fix=f"give the service or its alias a name of its own in each project, "
-        f"as in {max(by_project)}-{name}; then `docker compose up -d --remove-orphans`",
-    )
-    return Fault(finding)
-
-
-def _iter_dns_scopes(live: Live) -> Iterator[tuple[set[str], list[tuple[str, Attachment]]]]:
-    """Yield the IDs of each network across hosts, with the (host, endpoint) pairs that its containers can
-    resolve by DNS. Endpoints on the containers' other networks count: a name on a shared network can hide a
-    Compose project's private name."""
-    projects = {network.name: network.project for network in list_networks(live.facts)}
-    listed = [
-        n for host in live.facts.hosts.values() for n in host.networks if n.spans_hosts and n.name in projects
-    ]
-    # A network that is a bridge on each host has another ID on each.
-    names = {id_: id_ for id_ in live.networks} | {network.id: network.name for network in listed}
-    private = {network.id for network in listed if projects[network.name]}
-    running = [
-        (host, attachment)
-        for host, live_host in live.hosts.items()
-        for attachment in live_host.attachments or ()
-        if attachment.running
-    ]
-    for ids in map(set, group_by_key((name, id_) for id_, name in names.items()).values()):
-        members = {(host, attachment.container) for host, attachment in running if attachment.network in ids}
-        visible_networks = {
-            attachment.network for host, attachment in running if (host, attachment.container) in members
-        }
-        # Other networks across hosts have their own turn, but a project's also counts beside a shared one.
-        visible_networks -= names.keys() - (ids if ids & private else ids | private)
-        yield (
-            ids,
-            [
-                (host, attachment)
-                for host, attachment in running
-                if attachment.network in visible_networks and attachment.has_dns
-            ],
-        )

@@ -22,9 +22,9 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 
 from .checks import run_doctor_checks
-from .endpoints import gather_aliases
 from .fleet_socket import examine_fleet_sockets
 from .lower_layers import find_hanging_host_outages, probe_for_dead_paths
+from .names import gather_aliases
 from .persistence import keep_persistent_faults, needs_recheck
 
 

@@ -40,9 +40,9 @@ SHIPPING_KEYS = (
     "pre_start",
     "ports",
     "devices",
-    *("deploy", "healthcheck", "pre_stop", "mac_address", "gpus", "tmpfs", "triggers"),
+    *("deploy", "healthcheck", "pre_stop", "mac_address", "gpus", "tmpfs", "triggers", "hostname"),
 )
-"""The keys that decide which images, files and ports a host needs, how a service is updated, and when a
+"""The keys that decide which images, files, ports and names a service needs, how it is updated, and when a
 job runs."""
 RELATIVE_MARK = "/./"
 """Precedes the value of $PWD, so that a path which begins with it still counts as relative."""

@@ -45,6 +45,7 @@ from overweave.projects.hosts.placement import Wishes
 from overweave.projects.hosts.staying import advise_on_staying, find_staying
 from overweave.projects.images.kept import ImagesMissing
 from overweave.projects.images.steps import IMAGE_STEPS
+from overweave.projects.planning.chosen_names import describe_shared_names, list_name_refusals
 from overweave.projects.planning.decisions import Decisions, Surroundings, decide_project
 from overweave.projects.planning.intent import Intent
 from overweave.projects.planning.lost_variables import refuse_lost_variables
@@ -56,6 +57,7 @@ from overweave.projects.planning.plan import plan_project
 from overweave.projects.planning.proxies import give_fleet_socket, require_fleet_socket
 from overweave.projects.planning.starts import awaits_adoption
 from overweave.projects.reading.kept_data import find_kept_data
+from overweave.projects.reading.line_files import require_readable_line_files
 from overweave.projects.reading.model import Bundle
 from overweave.projects.reading.updates import parse_watch_option
 from overweave.projects.releases.running import require_taken_over
@@ -145,6 +147,8 @@ def read_orders(session: Session, change: Change, work: Path, who: str) -> tuple
     for project in change.projects:
         if isinstance(project, Checkout):
             bundle, wishes[project.name] = read_checkout(session, project, typed[project.name], away)
+            if bundle:
+                require_readable_line_files(bundle)
         else:
             assert project.target, "the first release is recorded before this"
             bundle = read_kept(
@@ -283,14 +287,16 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
             refusals += adoption.list_refusals(order.intent.choices)
         with collect_refusals(refusals):
             decided.append(_decide_order(session, replace(order, bundle=bundle), states, around))
-    raise_refusals(refusals)
+    raise_refusals([*refusals, *list_name_refusals(decided)])
     convoys = plan_convoys(movers := [survey_mover(session, decisions) for decisions in decided])
     landings = plan_landings(movers, convoys, survey_rooms(session, movers, convoys))
     projects = []
     for decisions in decided:
         with collect_refusals(refusals):
             name = decisions.bundle.name
-            projects.append(_plan_steps(session, decisions, convoys[name], landings[name], adoptions[name]))
+            planned = _plan_steps(session, decisions, convoys[name], landings[name], adoptions[name])
+            notes = [*planned.notes, *describe_shared_names(decisions, decided)]
+            projects.append(replace(planned, notes=notes))
     refusals += find_double_claims(claim for d in decided for claim in list_claims(d.bundle, d.hosts))
     with collect_refusals(refusals):
         packages = _plan_packages(compose, decided, installs=session.wanted.install_docker)

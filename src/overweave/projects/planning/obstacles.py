@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import combinations
+from itertools import combinations, islice
 from shlex import quote
 from typing import NamedTuple
 
@@ -12,7 +12,7 @@ from overweave.agent.model.data_keys import (
     make_volume_key,
 )
 from overweave.agent.model.mount_paths import is_host_path, is_within
-from overweave.agent.model.needs import Holder, Needs, Ports
+from overweave.agent.model.needs import EMPTY, FILE, FOLDER, MISSING, Holder, Needs, Ports
 from overweave.core.declared_networks import PREDEFINED_NETWORKS
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, warning
@@ -70,6 +70,9 @@ def describe_needs(bundle: Bundle) -> Needs:
         "names": sorted({service.container_name for service in services} - {""}),
         "volumes": sorted({name for service in services for name in service.external_volumes}),
         "mounted": sorted({path for name in bundle.services for path in _list_borrowed_paths(bundle, name)}),
+        "networks": sorted(
+            {name for service in services for name in service.networks} - {*PREDEFINED_NETWORKS}
+        ),
     }
 
 
@@ -159,19 +162,40 @@ class ObstacleFinder:
             yield Lack("need", f"the address {address} for a port, which", hint)
 
     def _list_empty_mounts(self, host: str, name: str, arriving: Collection[Pair]) -> Iterator[Lack]:
-        """Yield the paths that a service has elsewhere, and for which a new host would give it an empty
+        """Yield the paths that another host has, and for which this one would give a service an empty
         folder."""
-        placed = find_placement(self._states)["services"].get(name, [])
-        states = self._states
-        former = [at for at in states if at in placed or states[at].list_containers(name)]
-        for path in () if states[host].list_containers(name) else _list_borrowed_paths(self._bundle, name):
-            having = [at for at in former if states[at].machine and path not in states[at].empty_paths]
+        for path in _list_borrowed_paths(self._bundle, name):
             is_filled = any(
                 at == host and top and (is_within(path, top) or is_within(top, path)) for at, top in arriving
             )
-            if having and path in states[host].empty_paths and not is_filled:
+            if not is_filled:
+                yield from islice(self._compare_path(host, name, path), 1)
+
+    def _compare_path(self, host: str, name: str, path: str) -> Iterator[Lack]:
+        """Yield what a host lacks of a mounted path, compared with each of the others."""
+        states, shown = self._states, to_safe_line(path)
+        kinds = {at: state.path_kinds.get(path) for at, state in states.items()}
+        if kinds[host] not in (MISSING, EMPTY):
+            return
+        placed = find_placement(states)["services"].get(name, [])
+        former = [at for at in states if at in placed or states[at].list_containers(name)]
+        for at in () if states[host].list_containers(name) else former:
+            if kinds[at] in (FILE, FOLDER):
                 hint = "put it there, or leave the service where it is"
-                yield Lack("mount", f"{to_safe_line(path)}, which {having[0]} has and", hint, "this host")
+                yield Lack("mount", f"{shown}, which {at} has and", hint, "this host")
+        # One that has run on an empty folder may go on with it.
+        if kinds[host] == EMPTY and (former or placed):
+            return
+        for at in (at for at in states if kinds[at] == FILE):
+            hint = (
+                "Docker would mount an empty folder in its place: put the file there, remove the mount, or "
+                f"place the service on {at}"
+            )
+            yield Lack("mount", f"the file {shown}, which {at} has and", hint, "this host")
+        for at in (at for at, other in self._starting if other == name and kinds[at] == FOLDER):
+            if kinds[host] == MISSING:
+                hint = f"put it there; if it may be empty, `mkdir -p {quote(shown)}` there says so"
+                yield Lack("mount", f"the folder {shown}, which {at} has and", hint, "this host")
 
     def list_yielding(self) -> list[Pair]:
         """Return the services that have to stop early, because another one takes over a port of theirs."""

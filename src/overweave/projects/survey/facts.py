@@ -13,6 +13,7 @@ from overweave.agent.model.drain_mark import Drain
 from overweave.agent.model.host_health import HostHealth
 from overweave.agent.model.mount_paths import get_relocated_paths
 from overweave.agent.model.needs import Holder, HostImage, Ports
+from overweave.agent.model.network_names import NameSurvey
 from overweave.agent.model.placement import Placement, ProjectRecord, RecordFields
 from overweave.agent.model.record_format import advise_on_damage, describe_damage, make_empty_record
 from overweave.agent.model.reliance import Reliance, make_empty_reliance
@@ -112,7 +113,7 @@ class HostState:
     - ``addresses``: those on the project's networks.
     - ``has_new_facts``: ``record`` has more than the host has saved.
 
-    The last six fields have what is in the way of any of the project's services.
+    The last seven fields have what is in the way of any of the project's services.
     """
 
     record: ProjectRecord = field(default_factory=make_empty_record)
@@ -145,7 +146,8 @@ class HostState:
     missing_addresses: Sequence[str] = ()
     missing_paths: Sequence[str] = ()
     missing_volumes: Sequence[str] = ()
-    empty_paths: Sequence[str] = ()
+    path_kinds: Mapping[str, str] = field(default_factory=dict)
+    network_names: NameSurvey = field(default_factory=lambda: NameSurvey(local=[], bearers=[]), repr=False)
 
     @classmethod
     def decode(cls, fields: ProjectReport) -> HostState:

@@ -16,7 +16,7 @@ from overweave.remote.facts.swarm.contents import AssignedAddresses
 
 from .base.parsing import translate_parse_errors
 from .docker import attachments, containers, sidecars
-from .docker.attachments import Attachment
+from .docker.attachments import Attachment, EndpointNames
 from .docker.docker_unit import UNIT
 from .fleet import FleetFacts
 from .net import namespaces
@@ -79,7 +79,7 @@ class Live:
     - ``records``: the cluster's shared state; None if the cluster store does not answer.
     - ``chosen``: the addresses that a deployment would now make the engines advertise.
     - ``assigned``: the addresses that the swarm's managers assigned, by network ID; empty outside a swarm.
-    - ``aliases``: the DNS aliases of Compose's containers, by endpoint ID; gathered only for `overweave
+    - ``aliases``: the DNS names of the users' containers, by endpoint ID; gathered only for `overweave
       doctor`.
     """
 
@@ -88,7 +88,7 @@ class Live:
     records: Records | None
     chosen: Mapping[str, str] = field(default_factory=dict)
     assigned: Mapping[str, AssignedAddresses] = field(default_factory=dict)
-    aliases: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    aliases: Mapping[str, EndpointNames] = field(default_factory=dict)
 
     @property
     def fleet(self) -> Fleet:

@@ -1,14 +1,15 @@
-"""Doctor's warning about a DNS name that several Compose projects use."""
+"""Doctor's finding about a DNS name that several Compose projects use."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from tests.unit.checks.doctor.overlay import Overlay, make_attachment
 
 from overweave.checks.doctor.checks import run_doctor_checks
 from overweave.core.findings import Severity
-from overweave.remote.facts.docker.attachments import parse_attachments
+from overweave.remote.facts.docker.attachments import EndpointNames, parse_attachments
 
 
 def make_compose_attachment(number, project, service, **changes):
@@ -16,11 +17,14 @@ def make_compose_attachment(number, project, service, **changes):
     return make_attachment(number, container=name, project=project, service=service, **changes)
 
 
-def find_alias_conflicts(*attachments, aliases=None):
+def find_alias_conflicts(*attachments, aliases=None, hostname=""):
     """Return the alias findings, given the attachments of host1, host2 and host3."""
     overlay = Overlay()
     overlay.attachments |= dict(enumerate(attachments, 1))
-    live = replace(overlay.live(), aliases=aliases or {})
+    names = {
+        endpoint: EndpointNames(frozenset(own), [*own], hostname) for endpoint, own in (aliases or {}).items()
+    }
+    live = replace(overlay.live(), aliases=names)
     return [fault.finding for fault in run_doctor_checks(live) if fault.finding.check == "endpoints.aliases"]
 
 
@@ -64,6 +68,28 @@ def test_plain_container_named_like_compose_service_is_conflict():
         (make_attachment(1, container="db"),), (make_compose_attachment(2, "blog", "db"),)
     )
     assert "outside of Compose: db on host1; project blog" in finding.seen
+    assert finding.severity is Severity.ERROR
+
+
+@pytest.mark.parametrize(
+    ("other", "container", "alias", "hostname", "severity"),
+    [
+        ("api", "shop-web", "", "", Severity.ERROR),
+        ("api", "", "Shop-Web", "", Severity.ERROR),
+        ("web", "", "", "shop-web", Severity.ERROR),
+        ("api", "", "", "machine", Severity.WARNING),
+        ("web", "", "", "web", Severity.WARNING),
+        ("web", "", "web-1", "", Severity.WARNING),
+    ],
+)
+def test_only_a_chosen_name_with_two_owners_is_an_error(other, container, alias, hostname, severity):
+    both = make_compose_attachment(1, "shop", "web"), make_compose_attachment(2, "drill", other)
+    (finding,) = find_alias_conflicts(
+        *([replace(one, container=container or one.container)] for one in both),
+        aliases={one.endpoint: [alias] for one in both},
+        hostname=hostname,
+    )
+    assert finding.severity is severity
 
 
 def test_service_name_on_project_network_conflicts_only_if_same_name_is_on_overlay():

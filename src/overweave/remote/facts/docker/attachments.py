@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from overweave.agent.model.compose_insides import PROJECT_LABEL, SERVICE_LABEL
+from overweave.agent.model.network_names import read_aliases
 from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
@@ -64,6 +66,14 @@ class Attachment:
         return frozenset(name.lower() for name in (self.container, *known) if name)
 
 
+class EndpointNames(NamedTuple):
+    """The names that are ``resolved`` to an endpoint, and the ``aliases`` and ``hostname`` among them."""
+
+    resolved: frozenset[str]
+    aliases: Sequence[str]
+    hostname: str = ""
+
+
 def parse_attachments(containers: Iterable[Json]) -> tuple[Attachment, ...]:
     """Read the answer to ``GET /containers/json?all=1``. It has everything but aliases.
 
@@ -105,7 +115,12 @@ def list_attachments(engine: EngineReader) -> tuple[Attachment, ...]:
 
 
 def inspect_aliases(engine: EngineReader, attachments: Collection[Attachment]) -> dict[str, frozenset[str]]:
-    """Fetch the aliases of these containers, by endpoint ID.
+    """Fetch all further names of these containers, by endpoint ID."""
+    return {endpoint: found.resolved for endpoint, found in inspect_names(engine, attachments).items()}
+
+
+def inspect_names(engine: EngineReader, attachments: Collection[Attachment]) -> dict[str, EndpointNames]:
+    """Fetch the names of these containers, by endpoint ID.
 
     Each container takes a call, and the first failure stops the rest: an engine that hangs would let all of
     them time out.
@@ -120,5 +135,6 @@ def inspect_aliases(engine: EngineReader, attachments: Collection[Attachment]) -
             for endpoint in (get_nested(raw, "NetworkSettings", "Networks") or {}).values():
                 # Since Docker 25, only DNSNames has the host name.
                 names = (*require_texts(endpoint.get("Aliases")), *require_texts(endpoint.get("DNSNames")))
-                aliases[get_text_at(endpoint, "EndpointID")] = frozenset(names)
+                found = EndpointNames(frozenset(names), *read_aliases(raw, endpoint))
+                aliases[get_text_at(endpoint, "EndpointID")] = found
     return aliases
