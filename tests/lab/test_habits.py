@@ -145,14 +145,14 @@ def test_services_stop_in_the_order_and_with_the_time_of_compose(bed):
     def count_saves():
         return slow.on(1, "cat /root/saves/db").count("saved")
 
-    assert "killed" not in slow.fab("stop", "-t", "60", "--yes").ok().said
+    assert "killed" not in slow.fab("stop", "-t", "60", "--yes").ok().err
     assert (count_saves(), slow.on(2, "cat /root/marks/free").split()) == (1, ["called"])
     slow.up("--profile=deaf", *slow.place(deaf=1)).ok()
     began = time.monotonic()
     slow.up("--profile=deaf", "--force-recreate", "--timeout=600", "db", "deaf").ok()
     assert (count_saves(), time.monotonic() - began < 300) == (2, True)
     for words in (("restart", "-t1"), ("up", "--yes", "--force-recreate", "-t1")):
-        assert "db had not stopped after 1 s, and was killed" in slow.fab(*words, "db").ok().said
+        assert "db had not stopped after 1 s, and was killed" in slow.fab(*words, "db").ok().err
     slow.fab("stop", "-t0", "deaf").ok()
     slow.fab("down", "--timeout=60", "--yes").ok()
     assert (count_saves(), slow.on(2, "cat /root/marks/free").split()) == (3, ["called"] * 2)
