@@ -62,14 +62,14 @@ def restore_backup(
     _remove_containers(project, service)
     try:
         container, failed_start = _open_container(project, service, seconds)
-        before = _fingerprint_data(container)
+        before = _fingerprint_data(project, container)
         try:
             _feed_command(container, command, size)
         except Failure as e:
             raise (_add_failed_start(e, failed_start) if failed_start else e) from None
         grace = max(STOP_SECONDS, container["Config"].get("StopTimeout") or 0)
         run_program(f"{service} can't be stopped", "docker", "stop", f"-t={grace}", container["Id"])
-        if before and before == _fingerprint_data(container):
+        if before and before == _fingerprint_data(project, container):
             raise Failure(f"the restore has changed nothing in the data of {service}", "", RETRY_HINT)
     except BaseException:
         # Its anonymous volumes are new, and would be handed on to the next container.
@@ -144,9 +144,12 @@ def _await_server(project: HostProject, container_id: str, service: str, seconds
         time.sleep(0.5)
 
 
-def _fingerprint_data(container: Any) -> list[str]:
+def _fingerprint_data(project: HostProject, container: Any) -> list[str]:
     """Return a fingerprint of each writable mount."""
-    return [compute_fingerprint(m["Source"]) for m in container["Mounts"] or () if m["RW"] and m["Source"]]
+    # A bound volume's own folder shows the data only while a container runs.
+    writable = (mount for mount in container["Mounts"] or () if mount["RW"])
+    paths = (project.bound_volumes.get(mount.get("Name", ""), mount["Source"]) for mount in writable)
+    return [compute_fingerprint(path) for path in paths if path]
 
 
 def _feed_command(container: Any, command: str, size: int) -> None:
