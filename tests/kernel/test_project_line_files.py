@@ -39,3 +39,9 @@ def test_projects_own_variables_may_be_in_utf16(shop):
     (shop.folder / ".env").write_bytes(TEXT.encode("utf-16"))
     shop.type("up")
     assert shop.find(shop.a, "web").config["environment"] == {"A": "1", "B": "café"}
+
+
+def test_hosts_own_env_file_in_utf16_is_refused(shop):
+    (shop.folder / "compose.yaml").write_text("services: {web: {image: web, env_file: /mnt/values}}")
+    shop.a.do("echo A=1 | iconv -t UTF-16 > /mnt/values")
+    assert "a: service web needs /mnt/values in UTF-8" in shop.refuse()

@@ -53,7 +53,7 @@ class Holder(NamedTuple):
 class Needs(TypedDict):
     """What the services need of a host: free `Ports`, free containers' ``names``, and existing ``paths`` and
     ``volumes``. Docker would create the ``mounted`` paths, as empty folders. Others may have their names on
-    the ``networks``."""
+    the ``networks``. Compose reads the ``line_files`` there."""
 
     ports: Sequence[tuple[str, int, int, str]]
     paths: Sequence[str]
@@ -61,6 +61,7 @@ class Needs(TypedDict):
     volumes: Sequence[str]
     mounted: Sequence[str]
     networks: Sequence[str]
+    line_files: Sequence[str]
 
 
 class Inputs(TypedDict):

@@ -67,6 +67,7 @@ class NeedsReport(TypedDict):
     missing_paths: list[str]
     missing_volumes: list[str]
     path_kinds: dict[str, str]
+    utf16_files: list[str]
     network_names: NameSurvey
 
 
@@ -189,6 +190,7 @@ def _inspect_needs(
     volumes: Sequence[str],
     mounted: Sequence[str],
     networks: Sequence[str],
+    line_files: Sequence[str],
 ) -> NeedsReport:
     """Return which of the ports and names are taken, and which paths and volumes are missing."""
     entries = project.engine.get("/containers/json?all=1") if ports or names or networks else []
@@ -200,6 +202,7 @@ def _inspect_needs(
         "missing_paths": [path for path in paths if not _has_path(project, path)],
         "missing_volumes": [name for name in volumes if not project.engine.get(f"/volumes/{name}")],
         "path_kinds": {path: _classify_path(locate_mount(project.record, path)) for path in mounted},
+        "utf16_files": [path for path in line_files if _is_utf16(_expand_home(path))],
         "network_names": survey_names(project, entries, networks),
     }
 
@@ -210,6 +213,13 @@ def _classify_path(path: str) -> str:
     with contextlib.suppress(OSError), os.scandir(path) as entries:
         return FOLDER if any(entries) else EMPTY
     return FOLDER
+
+
+def _is_utf16(path: str) -> bool:
+    if os.path.isfile(path):
+        with contextlib.suppress(OSError), open(path, "rb") as file:
+            return json.detect_encoding(file.read(4)).startswith("utf-16")
+    return False
 
 
 def _has_path(project: HostProject, path: str) -> bool:

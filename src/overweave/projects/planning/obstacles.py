@@ -70,6 +70,7 @@ def describe_needs(bundle: Bundle) -> Needs:
         "names": sorted({service.container_name for service in services} - {""}),
         "volumes": sorted({name for service in services for name in service.external_volumes}),
         "mounted": sorted({path for name in bundle.services for path in _list_borrowed_paths(bundle, name)}),
+        "line_files": sorted({path for service in services for path in service.host_inputs}),
         "networks": sorted(
             {name for service in services for name in service.networks} - {*PREDEFINED_NETWORKS}
         ),
@@ -151,6 +152,9 @@ class ObstacleFinder:
             if path in service.host_paths and (host, make_path_key(path)) not in filled:
                 hint = "put it there: of a project's files, `up` copies only those with a relative path"
                 yield Lack("need", f"{to_safe_line(path)}, which", hint)
+        for path in (path for path in state.utf16_files if path in service.host_inputs):
+            hint = "the file there is in UTF-16, which Compose does not read: save it as UTF-8"
+            yield Lack("need", f"{to_safe_line(path)} in UTF-8, which", hint)
         for volume in service.external_volumes:
             if volume in state.missing_volumes and (host, make_volume_key(volume)) not in filled:
                 hint = f"`docker volume create {quote(volume)}` there makes an empty one"

@@ -113,7 +113,7 @@ class HostState:
     - ``addresses``: those on the project's networks.
     - ``has_new_facts``: ``record`` has more than the host has saved.
 
-    The last seven fields have what is in the way of any of the project's services.
+    The last eight fields have what is in the way of any of the project's services.
     """
 
     record: ProjectRecord = field(default_factory=make_empty_record)
@@ -147,6 +147,7 @@ class HostState:
     missing_paths: Sequence[str] = ()
     missing_volumes: Sequence[str] = ()
     path_kinds: Mapping[str, str] = field(default_factory=dict)
+    utf16_files: Sequence[str] = ()
     network_names: NameSurvey = field(default_factory=lambda: NameSurvey(local=[], bearers=[]), repr=False)
 
     @classmethod
