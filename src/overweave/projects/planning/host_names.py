@@ -5,7 +5,7 @@ Docker names a container after its ID, and a program such as RabbitMQ files its 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 
 from overweave.inventory.compose.normalize import is_true
 from overweave.projects.reading.kept_data import LAYER
@@ -100,6 +100,6 @@ class HostNames:
             if not is_original or (host, name) in decided.removed or (name, host) in decided.intent.renewed:
                 yield host, present[0]
 
-    def _list_short_ids(self, name: str, host: str) -> Sequence[str]:
+    def _list_short_ids(self, name: str, host: str) -> list[str]:
         state = self._decided.states.get(host)
         return [container.id[:SHORT_ID_LENGTH] for container in state.list_containers(name)] if state else []
