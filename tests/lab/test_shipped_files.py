@@ -57,12 +57,12 @@ def test_service_runs_with_the_files_of_its_release(hosts):
     commit(site, {"conf.d/maintenance.conf": "PAGE=maintenance\n"})
     site.up().ok()
     assert visit(site, 1) == ["maintenance", "secret"]
-    assert "site is back at release 1" in site.fab("rollback", "--yes").ok().said
+    assert "site is back at release 1" in site.fab("rollback", "--yes").ok().out
     assert visit(site, 1) == ["shop", "secret"]
 
     commit(site, {"conf.d/b.conf": "exit 1\n"})
     failed = site.up("--timeout", "30")
-    assert (failed.status, "site is back at release 1" in failed.said) == (5, True), failed
+    assert (failed.status, "site is back at release 1" in failed.err) == (5, True), failed
     assert visit(site, 1) == ["shop", "secret"]
 
     (site.folder / "conf.d/b.conf").unlink()
@@ -71,7 +71,7 @@ def test_service_runs_with_the_files_of_its_release(hosts):
     run_git(site.folder, "clone", ".", str(clone.folder))
     (clone.folder / "conf.d/maintenance.conf").unlink()
     commit(clone, {})
-    assert "certs/tls.key" in clone.up().ok().said
+    assert "certs/tls.key" in clone.up().ok().out
     assert visit(site, 1) == ["shop", "secret"]
 
     clone.up(*clone.place(web=2)).ok()
