@@ -19,8 +19,6 @@ from tests.kernel.project_fleet.networks import Endpoint, Network
 from tests.kernel.project_fleet.options import parse_options
 from tests.kernel.project_fleet.sandbox import Sandbox
 
-from overweave.agent.model.volumes import read_volume_definition
-
 DOCKER_ROOT = "/srv/docker"
 VOLUMES = {"-volume": ("da7a", "/data"), "-inner": ("1aae", "/data/inner"), "-state": ("57a7", "/state")}
 """By the end of an image's name: the end of its ID, by which it keeps its volume under any tag, and that."""
@@ -326,7 +324,8 @@ class Engine:
             fields["CreatedAt"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
             self.volumes[name] = {"Name": name, "Mountpoint": path, **fields}
         mount = {"Type": "volume", "Name": name, "Source": path}
-        if folder := read_volume_definition(self.volumes[name]).folder:
+        options = self.volumes[name].get("Options") or {}
+        if {"bind", "rbind"} & {*options.get("o", "").split(",")} and (folder := options.get("device")):
             return mount | {"Source": folder, "Mountpoint": path}
         return mount
 

@@ -92,5 +92,5 @@ def list_committed(folder: str, commit: str) -> set[str]:
 
 def select_ignored(folder: str, paths: Collection[str]) -> set[str]:
     """Return those of the paths from a folder that git ignores."""
-    said = paths and _ask_git("-C", folder, "check-ignore", "-z", "--stdin", given="\0".join(paths))
+    said = _ask_git("-C", folder, "check-ignore", "-z", "--stdin", given="\0".join(paths)) if paths else ""
     return {*(said or "").split("\0")} - {""}

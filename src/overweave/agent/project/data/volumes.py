@@ -124,7 +124,7 @@ def _leads_into(project: HostProject, found: Any, key: str) -> bool:
     place, folder = locate_data(project, key), read_volume_definition(found).folder
     if parse_key(key).kind == PATH:
         return bool(folder) and is_within(os.path.realpath(folder), place.path)
-    return place.volume == found["Name"]
+    return place.volume == str(found["Name"])
 
 
 def _find_misdirection(
