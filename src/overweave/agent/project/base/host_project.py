@@ -168,7 +168,10 @@ class HostProject:
     def run_compose(self, what: str, *words: str, variables: Mapping[str, str] | None = None) -> str:
         """Run Compose in the project's folder, as `run_program` does."""
         with self.prepare_compose(choose_compose_command(ENVIRONMENT)) as compose:
-            return run_program(what, *compose, *words, folder=self.record["folder"], variables=variables)
+            try:
+                return run_program(what, *compose, *words, folder=self.record["folder"], variables=variables)
+            finally:
+                vars(self).pop("bound_volumes", None)  # It may have created one.
 
     @functools.cached_property
     def bound_volumes(self) -> dict[str, str]:

@@ -88,8 +88,9 @@ class Census:
 
     def list_files(self) -> None:
         """List the files, while the old containers still run."""
+        # A bound volume's own folder is empty once they have stopped.
         mounts = {
-            mount["Source"]: mount["Destination"]
+            self._project.bound_volumes.get(mount.get("Name", ""), mount["Source"]): mount["Destination"]
             for container in self._containers
             for mount in container["Mounts"] or ()
             if mount["RW"] and mount["Type"] in ("volume", "bind")
