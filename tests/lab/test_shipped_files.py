@@ -57,7 +57,7 @@ def test_service_runs_with_the_files_of_its_release(hosts):
     commit(site, {"conf.d/maintenance.conf": "PAGE=maintenance\n"})
     site.up().ok()
     assert visit(site, 1) == ["maintenance", "secret"]
-    assert "site is back at release 1" in site.fab("rollback", "--yes").ok().out
+    assert "site is back at release 1" in site.fab("rollback", "--yes").ok().err
     assert visit(site, 1) == ["shop", "secret"]
 
     commit(site, {"conf.d/b.conf": "exit 1\n"})
@@ -71,7 +71,8 @@ def test_service_runs_with_the_files_of_its_release(hosts):
     run_git(site.folder, "clone", ".", str(clone.folder))
     (clone.folder / "conf.d/maintenance.conf").unlink()
     commit(clone, {})
-    assert "certs/tls.key" in clone.up().ok().out
+    released = clone.up().ok()
+    assert "certs/tls.key" in released.out + released.err
     assert visit(site, 1) == ["shop", "secret"]
 
     clone.up(*clone.place(web=2)).ok()
