@@ -6,6 +6,8 @@ import os
 import pytest
 from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.checkout import write_project
+from tests.kernel.project_fleet.history import run_history
+from tests.kernel.project_fleet.volume_history import BEGINNINGS, VolumeHistory
 from tests.kernel.test_project_data import Shop
 
 from overweave.agent.model.record_format import locate_record
@@ -15,6 +17,7 @@ from overweave.projects.data.steps import ReplaceVolume
 
 pytestmark = pytest.mark.kernel
 
+SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", len(BEGINNINGS)))
 PLAIN = "/srv/docker/volumes/shop_data/_data"
 NEAR = "/srv/overweave/shop/pg"
 
@@ -208,3 +211,9 @@ def test_image_that_only_loses_or_gains_a_volume_needs_no_option(shop, before, a
     write_project(shop.start(image=before).folder, image=after)
     shop.type("up")
     assert (shop.find(shop.c).config["image"], shop.list_databases()) == (after, {"c": ["row"]})
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_no_history_with_volumes_of_any_form_breaks_a_promise(project_hosts, seed):
+    history = run_history(project_hosts, seed, 10, VolumeHistory)
+    assert not history.broken, "\n".join([*history.log, *history.broken])

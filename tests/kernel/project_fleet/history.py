@@ -304,7 +304,7 @@ class History(Operator):
         container.is_running, self.is_settled, self.has_lost_data = False, False, True
         if kind == "host":
             self.reinstall_host(host)
-        elif kind == "place" and mount["Type"] == "volume":
+        elif kind == "place" and mount["Type"] == "volume" and "Mountpoint" not in mount:
             host.engine.remove_containers([container.id])
             with contextlib.suppress(Exception):
                 host.engine.remove_volume(mount["Name"])
