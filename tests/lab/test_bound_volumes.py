@@ -25,7 +25,11 @@ class Database(Project):
     def expect_rest(self):
         with self.expect_restarts():
             self.up().ok()
-        self.fab("check").ok()
+        # It looks at all projects of the hosts.
+        checked = self.fab("check")
+        assert ("pairs green" in checked.out, f"of project {self.name}" in checked.out) == (True, False), (
+            checked
+        )
 
 
 @pytest.fixture(scope="module")
