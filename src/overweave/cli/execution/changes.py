@@ -60,7 +60,7 @@ INSTRUCTION_HELP = UPDATE_HELP | {
     "replace-files": "give the hosts your version of this mounted file or folder, also where they have "
     "written "
     "their own; that is set aside",
-    "delete-files": "take the files that you no longer have out of this writable folder; they are set aside",
+    "delete-files": "take the files that you don't have out of this mounted path",
 }
 
 
