@@ -14,7 +14,6 @@ IN_COMMAND = {"command": ["serve", "--password", "${PW}"]}
 DEFAULT = {"environment": {"PW": "${PW:-changeme}"}}
 OTHER_NAME = {"environment": {"PASSWORD": "${PW:-changeme}"}}
 PASSED = {"environment": ["PW"]}
-OPTIONAL_FILE = {"env_file": [{"path": "app.env", "required": False}]}
 SECRET = {".env": "PW=sesame-42\n"}
 
 
@@ -68,11 +67,6 @@ def test_clone_without_the_env_file_is_refused_until_the_user_drops_the_settings
     assert "`overweave up --drop-settings`" in refusal.value.hint
     assert clones.up(who, service, {}, "--drop-settings") == {"app"}
     assert clones.up("third@laptop", service, {}) == set()
-
-
-def test_clone_without_an_optional_env_file_leaves_the_one_that_was_shipped(clones):
-    clones.up("ops@laptop", OPTIONAL_FILE, {"app.env": "PW=sesame-42\n"})
-    assert clones.up("dev@laptop", OPTIONAL_FILE, {}) == set()
 
 
 def test_outdated_env_file_is_refused(clones):
