@@ -20,7 +20,7 @@ from overweave.agent.model.shipping import (
 from overweave.agent.project.base.host_project import HostProject
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection, Mapping
 
 
 def list_shipped_files(project: HostProject, listings: Mapping[str, str]) -> dict[str, ShippedFile]:
@@ -37,12 +37,24 @@ def list_shipped_files(project: HostProject, listings: Mapping[str, str]) -> dic
             path[len(top) + 1 :] or ".": path
             for top in dict.fromkeys(tops)
             for path in project.manifest
-            if is_within(path, top) and path not in generated and not is_litter(path[len(top) :])
+            if is_within(path, top) and path not in generated
         }
-        if digest_names(paths) != digest:
-            for name, path in paths.items():
-                shipped[os.path.normpath(f"{source}/{name}")] = _complete_entry(project, path)
+        litter = {*filter(is_litter, paths)}
+        if digest_names(paths.keys() - litter) != digest:
+            for name in paths.keys() - litter - _list_litter_folders(paths, litter):
+                shipped[os.path.normpath(f"{source}/{name}")] = _complete_entry(project, paths[name])
     return shipped
+
+
+def _list_litter_folders(names: Collection[str], litter: Collection[str]) -> set[str]:
+    """Return the folders of a tree that an earlier build has shipped only for the litter in them."""
+    folders = _list_parents(litter)
+    return folders and folders - _list_parents({*names} - {*litter} - folders)
+
+
+def _list_parents(names: Collection[str]) -> set[str]:
+    split = (name.split("/") for name in names)
+    return {"/".join(parts[:count]) for parts in split for count in range(1, len(parts))}
 
 
 def _complete_entry(project: HostProject, path: str) -> ShippedFile:
