@@ -56,7 +56,7 @@ def test_password_in_a_command_follows_its_service_and_returns_with_a_rollback(s
     (site.folder / ".env").unlink()
     site.type("drain c --to b")
     assert list_holders(site, "sesame-2") == ["b"]
-    site.type("rollback")
+    site.type("rollback --former-secrets")
     assert (list_holders(site, "sesame-1"), list_holders(site, "sesame-2")) == (["b"], [])
     assert list_ids(site)["web"] == web
 
