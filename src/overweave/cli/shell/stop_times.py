@@ -46,7 +46,7 @@ def take_stop_limit(words: Sequence[str]) -> tuple[list[str], StopLimit]:
 
 
 def _read_seconds(value: str, flag: str) -> int:
-    if not re.fullmatch(r"-?\d*\.?\d+", value):
+    if not re.fullmatch(r"-?(?:\d*\.)?\d+", value):
         problem = f"{flag}: '{value}' is not a number" if value else f"{flag} needs a value"
         raise UsageError(problem, hint=f"give seconds, as in `{flag} 60`")
     return math.ceil(float(value))
