@@ -90,7 +90,7 @@ def make_placement(decided: Decisions, unstarted: Collection[str]) -> Placement:
         published=decided.images.published,
         member_numbers=names.numbers,
         named_members=names.named,
-        host_names=HostNames(decided).names,
+        host_names={name: own for name, own in HostNames(decided).names.items() if name in placed},
         is_down=False,
         data=decided.data.places,
         views={name: view for name, view in last["views"].items() if name in orphans}
