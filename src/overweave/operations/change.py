@@ -25,7 +25,8 @@ from overweave.projects.change.held_files import check_held_files
 from overweave.projects.change.held_releases import await_held_services, limit_holds
 from overweave.projects.change.model import Change, Checkout, Kept, Networks
 from overweave.projects.change.network_stops import add_network_stops
-from overweave.projects.change.plan import ChangePlan, Order, list_away, plan_change, read_orders
+from overweave.projects.change.orders import Order, list_away, read_orders
+from overweave.projects.change.plan import ChangePlan, plan_change
 from overweave.projects.change.release_visits import add_release_visits
 from overweave.projects.change.rounds import Round, plan_round
 from overweave.projects.change.verdict import check_result

@@ -8,7 +8,7 @@ from overweave.core.frozen import frozen
 from overweave.deploy.changes import apply_plan
 from overweave.deploy.membership import plan_remove_dead_host, remove_dead_host
 from overweave.fleet.session import Session
-from overweave.projects.change.plan import list_away
+from overweave.projects.change.orders import list_away
 from overweave.projects.hosts.held import find_lost_hosts, plan_holding
 from overweave.remote.steps import Plan, make_plan
 

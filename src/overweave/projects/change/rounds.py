@@ -23,7 +23,8 @@ from overweave.projects.survey.facts import find_placement
 from overweave.remote.steps import Plan, Stage, Step
 
 from .model import Change
-from .plan import ChangePlan, Order, plan_change
+from .orders import Order
+from .plan import ChangePlan, plan_change
 
 
 class Round(NamedTuple):
