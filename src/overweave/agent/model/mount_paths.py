@@ -17,6 +17,12 @@ def is_within(path: str, folder: str) -> bool:
     return path == folder or path.startswith(f"{folder}/")
 
 
+def list_parents(*paths: str) -> set[str]:
+    """Return the folders above some paths, without the root and the current folder."""
+    split = (path.split("/") for path in paths)
+    return {"/".join(parts[:count]) for parts in split for count in range(1, len(parts))} - {""}
+
+
 def get_relocated_paths(record: ProjectRecord) -> dict[str, str]:
     """Return the host's path for each mounted one that is not below the project's folder, as in an adopted
     project. The stored key has nothing to do with the pins of addresses."""

@@ -8,6 +8,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import describe_path
+from overweave.agent.model.mount_paths import list_parents
 from overweave.agent.model.releases import ROLLBACK, UNDO, list_lineage
 from overweave.agent.model.shipping import (
     ABSENT,
@@ -90,13 +91,11 @@ class MissingFiles:
         of_checkout = {path: use for path, use in self._mounted.items() if self._is_of_checkout(use.service)}
         reasons = {path: self._judge_kept_file(path) for path in self._mounted.keys() - of_checkout.keys()}
         # git knows no folders, so these go by what was in them. A mount needs its own.
-        emptied = {folder for path in self._deleted for folder in _list_parents(path)}
+        emptied = list_parents(*self._deleted)
         tops = {use.path for use in self._uses}
         lacking = of_checkout.keys() - self._deleted.keys() - emptied
         lacking.update(path for path in self._mounted.keys() & tops if self.entries[path].signature == FOLDER)
-        lacking.update(
-            [folder for path in lacking for folder in _list_parents(path) if folder in of_checkout]
-        )
+        lacking |= list_parents(*lacking) & of_checkout.keys()
         reasons |= {path: self._deleted.get(path, REMOVED) for path in of_checkout}
         reasons |= dict.fromkeys(lacking, LACKING)
         # Compose would read one that stays.
@@ -208,10 +207,5 @@ class MissingFiles:
     def _is_displaced(self, path: str) -> bool:
         """Return whether the project has a file or a link in the place of a folder on the way to a file."""
         use = self._mounted[path]
-        parents = (".", *_list_parents(os.path.relpath(path, use.path)))
+        parents = (".", *list_parents(os.path.relpath(path, use.path)))
         return any(name in use.tree and use.tree[name].signature != FOLDER for name in parents)
-
-
-def _list_parents(path: str) -> list[str]:
-    parts = path.split("/")
-    return ["/".join(parts[:count]) for count in range(1, len(parts))]

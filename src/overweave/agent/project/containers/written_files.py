@@ -11,6 +11,7 @@ import stat
 from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
 from overweave.agent.linux.mounts import list_mounts
+from overweave.agent.model.mount_paths import list_parents
 from overweave.agent.model.stock_files import is_stock_file
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject
@@ -70,12 +71,6 @@ def survey_written_files(project: HostProject, services: Sequence[str], copied: 
         if service not in found and (paths := list_written_files(project.engine, entry, copied)):
             found[service] = paths[0]
     return found
-
-
-def list_parents(path: str) -> Iterator[str]:
-    """Yield the folders above an absolute path, without the root."""
-    while path := path.rpartition("/")[0]:
-        yield path
 
 
 def _ask_for_changes(engine: EngineClient, entry: Any, attempts: int = ATTEMPTS) -> list[Any]:

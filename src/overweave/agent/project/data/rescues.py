@@ -9,6 +9,7 @@ import tarfile
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from overweave.agent.model.compose_insides import PROJECT_LABEL
+from overweave.agent.model.mount_paths import list_parents
 from overweave.agent.model.placement import Rescue
 from overweave.agent.project.base.frames import CHUNK_BYTES, NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import HostProject, run_program, start_program
@@ -16,7 +17,6 @@ from overweave.agent.project.base.state import get_label, get_name, parse_time
 from overweave.agent.project.containers.written_files import (
     Copied,
     has_own_files,
-    list_parents,
     list_written_files,
 )
 from overweave.agent.runtime.engine import EngineClient

@@ -6,7 +6,7 @@ import contextlib
 import os
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.mount_paths import is_within, locate_mount
+from overweave.agent.model.mount_paths import is_within, list_parents, locate_mount
 from overweave.agent.model.shipping import (
     COMPOSE_FILES,
     UNKNOWN,
@@ -48,13 +48,8 @@ def list_shipped_files(project: HostProject, listings: Mapping[str, str]) -> dic
 
 def _list_litter_folders(names: Collection[str], litter: Collection[str]) -> set[str]:
     """Return the folders of a tree that an earlier build has shipped only for the litter in them."""
-    folders = _list_parents(litter)
-    return folders and folders - _list_parents({*names} - {*litter} - folders)
-
-
-def _list_parents(names: Collection[str]) -> set[str]:
-    split = (name.split("/") for name in names)
-    return {"/".join(parts[:count]) for parts in split for count in range(1, len(parts))}
+    folders = list_parents(*litter)
+    return folders and folders - list_parents(*({*names} - {*litter} - folders))
 
 
 def _complete_entry(project: HostProject, path: str) -> ShippedFile:
