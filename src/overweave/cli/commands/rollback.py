@@ -24,7 +24,6 @@ from overweave.cli.execution.session import prompt_line
 from overweave.cli.report.containers import list_rows
 from overweave.core.errors import UsageError
 from overweave.projects.change.former_secrets import FormerSecrets
-from overweave.projects.change.held_files import qualify_return
 from overweave.projects.change.kinds import for_rollback
 from overweave.projects.change.model import Instructions
 from overweave.projects.survey.remote import start_programs
@@ -80,7 +79,9 @@ def rollback(
             outcome = perform_change(run, change)
         if not outcome:
             return
-        run.progress("", qualify_return(change.result, outcome.applied.result.held_files))
+        assert change.destination
+        has_other_files = bool(outcome.applied.result.held_files)
+        run.progress("", change.destination.describe_arrival(has_other_files=has_other_files))
         report_outcome(run, outcome, "rollback", release=change.release)
     exit_unless(outcome.applied.result.is_healthy)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
 
 from overweave.agent.model.data_keys import describe_path
 from overweave.agent.model.releases import ROLLBACK, UNDO, UP, describe_change
@@ -33,11 +32,6 @@ def check_held_files(session: Session, planned: ChangePlan) -> list[Finding]:
         for found in _list_host_files(session, project)
         if found.action in (HOLD, SURPLUS)
     ]
-
-
-def qualify_return(line: str, held: Sequence[Finding]) -> str:
-    """Return the line that ends a way back. With ``held`` files, that has not got there."""
-    return line.replace(" is back at ", " still has other files than ") if held else line
 
 
 def _list_host_files(session: Session, project: ProjectPlan) -> list[HostFiles]:

@@ -35,7 +35,7 @@ from overweave.projects.survey.facts import States, find_placement, require_read
 
 from .answers import find_host_name, find_service, parse_socket_users, read_choices, read_typed_places
 from .lost_services import find_lost_service
-from .model import Change, Checkout, HostMark, Instructions, Kept, Networks
+from .model import Change, Checkout, Destination, HostMark, Instructions, Kept, Networks
 
 NO_MIGRATION = "a rollback undoes no migration, and runs no job: the data stays as it is"
 FORMER_SETTINGS = "former settings return, too; `--keep-settings` takes only the images"
@@ -159,7 +159,7 @@ def for_rollback(
     if number == history["current"] and is_behind and not keeps_settings:
         # Single services that were rolled back stay so.
         catching_up = for_catching_up(survey._replace(projects={name: states}), instructions)
-        return replace(catching_up, result=f"{name} is back at release {number}")
+        return replace(catching_up, destination=Destination(name, f"release {number}"))
     target = (choose_images if keeps_settings else choose_target)(name, history, services, number)
     # An unfinished run may have removed a service, and given its data to one that is left as it is.
     removed = history["running"].keys() - find_placement(states)["services"].keys()
@@ -200,7 +200,7 @@ def for_rollback(
         [Kept(name, states, target, places, left, source=survey.sources.get(name))],
         instructions,
         question=f"This returns {subject} to {goal}.",
-        result=f"{subject} is back at {goal}",
+        destination=Destination(subject, goal),
         guards_secrets=bool(leaves_running) and not (keeps_settings or takes_secrets or is_resumed),
         notes=notes,
     )

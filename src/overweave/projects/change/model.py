@@ -110,12 +110,26 @@ class HostMark(NamedTuple):
     former: Drain | None
 
 
+class Destination(NamedTuple):
+    """The ``goal`` to which a way back takes its ``subject``, both as the user reads them."""
+
+    subject: str
+    goal: str
+
+    def describe_arrival(self, *, has_other_files: bool) -> str:
+        """Return the line that ends the way back."""
+        return (
+            f"{self.subject} {'still has other files than' if has_other_files else 'is back at'} {self.goal}"
+        )
+
+
 @frozen
 class Change:
     """What is to become of some projects.
 
     - ``question``: what the user confirms. Without one, they confirm the restarts.
     - ``notes``: what they should know before that, and ``result`` what they are told afterwards.
+    - ``destination``: where it leads, if it is a way back that leaves no service behind.
     - ``bystanders``: the services of other projects, which an option may name without any effect.
     - ``reopened``: the drained hosts that may get services.
     - ``staying``: the services that a drain is to leave where they are. Once the projects are read, ``stays``
@@ -135,6 +149,7 @@ class Change:
     restore: Restore | None = None
     question: str = ""
     result: str = ""
+    destination: Destination | None = None
     notes: Sequence[str] = ()
     bystanders: Mapping[str, Collection[str]] = field(default_factory=dict)
     reopened: Collection[str] = ()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import describe_path
@@ -21,8 +22,7 @@ from overweave.projects.releases.moves import list_former_hosts
 from overweave.projects.steps.members import describe_members
 from overweave.projects.survey.facts import States, find_placement
 
-from .held_files import qualify_return
-from .model import Change, Instructions, Kept, Networks
+from .model import Change, Destination, Instructions, Kept, Networks
 from .returns import Comparisons, Returns, add_tied, judge_returns, list_replaced
 
 BROKEN = "is still broken"
@@ -38,8 +38,9 @@ class Undoing(NamedTuple):
 
     def describe_result(self, held: Sequence[Finding]) -> list[str]:
         """Return the lines after a way back that has left the ``held`` files as they were."""
-        lines = [qualify_return(line, held) for line in self.lines]
-        return [*lines, *(f"{found.host}: {found.seen}; {found.fix}" for found in held)]
+        destination = self.change and self.change.destination
+        arrival = [destination.describe_arrival(has_other_files=bool(held))] if destination else []
+        return [*arrival, *self.lines, *(f"{found.host}: {found.seen}; {found.fix}" for found in held)]
 
 
 def for_undo(
@@ -85,7 +86,9 @@ def for_undo(
     own = {service: why for service, why in sorted(staying.items()) if service in project.bundle.services}
     back = (replaced | _list_started(project, states)) - staying.keys() - {*project.outcomes.get("run", ())}
     back &= history["running"].keys() if change else set()
-    lines = [*_describe_versions(failed, project, states, own, back)] if own or change else []
+    lines = [*_describe_versions(failed, project, states, own, back)] if own else []
+    if change and not own:
+        change = replace(change, destination=Destination(name, f"release {history['current']}"))
     if jobs := sorted(replaced.intersection(project.outcomes.get("run", ()))):
         lines.append(f"{', '.join(jobs)} has run, and no migration is undone")
     if failed.cause.kind == UP:
@@ -98,9 +101,6 @@ def _describe_versions(
 ) -> Iterator[str]:
     """Yield what stays, with the command for it, and then what has gone ``back``."""
     name, history, failing = project.name, find_history(states), _list_failing(project, states)
-    if not staying:
-        yield f"{name} is back at release {history['current']}"
-        return
     version = "the older version" if failed.cause.kind == ROLLBACK else "the new version"
     groups = group_by_key((staying[n], n) for n in sorted(staying, key=lambda n: n not in failing))
     reasons = "; ".join(
