@@ -186,7 +186,16 @@ def test_volume_that_a_stranger_has_is_refused_before_the_stop(shop):
     database = shop.find(shop.c)
     mounts = [database.mounts[0] | {"RW": False}]
     shop.c.engine.create_container("bak", "backup", "/srv/bak", database.config, mounts=mounts)
-    assert "`docker rm -f bak-backup-1` there" in shop.refuse("--move-data=db")
+    refusal = shop.refuse("--move-data=db")
+    assert ("bak-backup-1 has it, too" in refusal, "docker rm" in refusal) == (True, False)
+
+
+def test_volume_that_somebody_has_made_by_hand_is_never_removed(shop):
+    volume = shop.start().c.engine.volumes["shop_data"]
+    volume["Labels"] = None
+    write_project(shop.folder, volume=FORMS["/mnt/new"])
+    assert "not made by this project" in shop.refuse("--move-data=db")
+    assert shop.c.engine.volumes["shop_data"] is volume
 
 
 @pytest.mark.parametrize("is_down", [False, True])

@@ -11,7 +11,7 @@ LOCAL = "local"
 DEFAULT_FLAGS = ("", "rw", "defaults")
 REPLACEABLE, OTHER_DATA, NOT_OURS = "replaceable", "other data", "not ours"
 """What it means to make a volume anew: no data is left behind that the rules for data don't see; only the
-user knows whether the new one has the data; removing it would delete data, or harm another project."""
+user knows whether the new one has the data; removing it would delete data, or it is somebody else's."""
 
 
 class VolumeDefinition(NamedTuple):

@@ -100,7 +100,7 @@ def _judge_volume(project: HostProject, name: str, wanted: VolumeDefinition, fou
         difference = "was created with other options than your files have"
     else:
         difference = f"is {real.describe()}, and by your files it is {wanted.describe()}"
-    if real.driver != LOCAL or owner not in ("", project.name):
+    if real.driver != LOCAL or owner != project.name:
         return NOT_OURS, difference
     if _is_same_source(real, wanted) or real.options.get("type") == "tmpfs":
         return REPLACEABLE, difference
