@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 
-FORMAT_VERSION = 2
+FORMAT_VERSION = 3
 """Raise it whenever a build that ignores a new field of the record would do harm: such a build then refuses
 the project. Format 1 has grown from 9 to 18 fields, so its readers can't be told apart."""
 NEWER_FORMAT = "a newer Overweave has written it"
