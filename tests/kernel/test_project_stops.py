@@ -1,12 +1,16 @@
 """Each program that stops a container gets the time that the user has typed."""
 
+import signal
+import subprocess
 from dataclasses import replace
+from subprocess import PIPE
 
 import pytest
 from tests.kernel.project_fleet import tool
 from tests.kernel.test_project_daily import write_services
 from tests.kernel.test_project_data import Shop
 
+from overweave.agent.project.services.stopping import hears_signal
 from overweave.core.compose import ComposeSource
 from overweave.core.stop_limit import StopLimit
 from overweave.fleet.step_context import build_host_context
@@ -16,7 +20,11 @@ from overweave.projects.survey.facts import survey_fleet
 
 pytestmark = pytest.mark.kernel
 
-SERVICES = {"db": {"image": "app", "volumes": ["/data"]}, "worker": {"image": "app"}}
+SERVICES = {
+    "db": {"image": "app", "volumes": ["/data"]},
+    "worker": {"image": "app", "init": True},
+    "deaf": {"image": "app"},
+}
 PLANS = {
     "stop": lambda session, states: plan_stop(session, "shop", states, ()),
     "down": lambda session, states: plan_down("shop", states, volumes=False),
@@ -28,7 +36,7 @@ PLANS = {
 def shop(project_hosts, tmp_path):
     shop = Shop(project_hosts, tmp_path / "shop")
     write_services(shop, **SERVICES)
-    shop.up("--place=db=c --place=worker=c")
+    shop.up("--place=db=c --place=worker=c --place=deaf=c")
     return shop
 
 
@@ -53,10 +61,18 @@ def list_times(shop, command, limit):
 
 @pytest.mark.parametrize("command", [*PLANS, "up --force-recreate"])
 def test_t_is_the_time_of_all_containers(shop, command):
-    assert list_times(shop, command, StopLimit(60)) == {("db", "-t=60"), ("worker", "-t=60")}
+    assert list_times(shop, command, StopLimit(60)) == {(name, "-t=60") for name in SERVICES}
 
 
 @pytest.mark.parametrize("command", ["restart", "up --force-recreate"])
 @pytest.mark.parametrize(("seconds", "option"), [(60, "-t=60"), (-1, "-t=-1"), (5, "")])
-def test_timeout_only_adds_to_the_time_of_containers_with_data(shop, command, seconds, option):
-    assert list_times(shop, command, StopLimit(data_seconds=seconds)) == {("db", option), ("worker", "")}
+def test_timeout_only_adds_to_the_time_of_containers_that_can_use_it(shop, command, seconds, option):
+    times = list_times(shop, command, StopLimit(least_seconds=seconds))
+    assert times == {("db", option), ("worker", option), ("deaf", "")}
+
+
+@pytest.mark.parametrize(("trap", "hears"), [("", False), ("trap : TERM;", True), ("trap : HUP;", False)])
+def test_process_hears_the_signals_that_it_catches(trap, hears):
+    with subprocess.Popen(("sh", "-c", f"{trap} echo; read line"), stdin=PIPE, stdout=PIPE) as process:
+        process.stdout.readline()
+        assert hears_signal(process.pid, signal.SIGTERM) == hears

@@ -194,7 +194,7 @@ def test_volume_that_somebody_has_made_by_hand_is_never_removed(shop):
     volume = shop.start().c.engine.volumes["shop_data"]
     volume["Labels"] = None
     write_project(shop.folder, volume=FORMS["/mnt/new"])
-    assert "not made by this project" in shop.refuse("--move-data=db")
+    assert "somebody else has this one" in shop.refuse("--move-data=db")
     assert shop.c.engine.volumes["shop_data"] is volume
 
 

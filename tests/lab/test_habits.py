@@ -40,6 +40,10 @@ services:
       - trap 'kill $$!; sleep 13; echo saved >> /marks/db; exit' TERM; httpd -f -h /etc & wait
   worker: {image: IMAGE, command: sleep 1d, stop_signal: KILL, depends_on: [db]}
   deaf: {image: IMAGE, command: sleep 1d, stop_grace_period: 1s, profiles: [deaf]}
+  mailer:
+    image: IMAGE
+    profiles: [deaf]
+    command: sh -c "trap 'sleep 13; exit' TERM; sleep 1d & wait"
   free:
     image: IMAGE
     volumes: ["/root/marks:/marks"]
@@ -147,9 +151,11 @@ def test_services_stop_in_the_order_and_with_the_time_of_compose(bed):
 
     assert "killed" not in slow.fab("stop", "-t", "60", "--yes").ok().err
     assert (count_saves(), slow.on(2, "cat /root/marks/free").split()) == (1, ["called"])
-    slow.up("--profile=deaf", *slow.place(deaf=1)).ok()
+    slow.up("--profile=deaf", *slow.place(deaf=1, mailer=1)).ok()
     began = time.monotonic()
-    slow.up("--profile=deaf", "--force-recreate", "--timeout=600", "db", "deaf").ok()
+    slow.up("--profile=deaf", "--force-recreate", "--timeout=600", "db", "deaf", "mailer").ok()
+    kills = "docker events --since 0 --until 0s -f event=kill -f label=com.docker.compose.service=mailer"
+    assert re.findall(r"signal=(\d+)", slow.on(1, kills)) == ["15"]
     assert (count_saves(), time.monotonic() - began < 300) == (2, True)
     for words in (("restart", "-t1"), ("up", "--yes", "--force-recreate", "-t1")):
         assert "db had not stopped after 1 s, and was killed" in slow.fab(*words, "db").ok().err

@@ -9,11 +9,11 @@ class StopLimit(NamedTuple):
     """The user's time between a container's stop signal and its kill. A negative time has no end.
 
     - ``seconds``: for all containers, in place of their own.
-    - ``data_seconds``: without ``seconds``, the least for containers with data.
+    - ``least_seconds``: without ``seconds``, the least for those that have data, or act on the signal.
     """
 
     seconds: int | None = None
-    data_seconds: int = 0
+    least_seconds: int = 0
 
 
 OWN_GRACE_PERIODS = StopLimit()

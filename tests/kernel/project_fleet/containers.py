@@ -227,6 +227,7 @@ class Container:
             "HostConfig": {
                 "NetworkMode": self.networks[0],
                 "PortBindings": bindings,
+                **({"Init": True} if self.config.get("init") else {}),
                 **({"RestartPolicy": {"Name": policy}} if (policy := self.config.get("restart")) else {}),
             },
             "Config": {

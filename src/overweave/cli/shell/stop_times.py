@@ -24,7 +24,7 @@ def take_stop_limit(words: Sequence[str]) -> tuple[list[str], StopLimit]:
     """Return a task's words without the time that containers have to stop, and that time. The flags must be
     joined to their values by =. Raises `UsageError`.
 
-    Whoever types --timeout may mean the wait or the stop. So that is also the least for containers with data.
+    Whoever types --timeout may mean the wait or the stop. So that is also the least time to stop.
     """
     task, kept, times = words[0], [], {}
     for word in words:

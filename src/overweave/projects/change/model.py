@@ -118,9 +118,8 @@ class Destination(NamedTuple):
 
     def describe_arrival(self, *, has_other_files: bool) -> str:
         """Return the line that ends the way back."""
-        return (
-            f"{self.subject} {'still has other files than' if has_other_files else 'is back at'} {self.goal}"
-        )
+        verb = "still has other files than" if has_other_files else "is back at"
+        return f"{self.subject} {verb} {self.goal}"
 
 
 @frozen

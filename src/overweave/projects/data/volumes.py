@@ -81,7 +81,7 @@ class VolumePlanner:
             yield Refused(problem, host=host, hint=f"`{command}` changes that, or says what it needs")
         elif report["verdict"] == NOT_OURS:
             yield Refused(
-                f"{problem}\n  Docker can't change a volume, and this one is a driver's, or not made by this project",
+                f"{problem}\n  Docker can't change a volume, and a driver or somebody else has this one",
                 host=host,
                 hint="`external: true` in place of its settings goes on with it as it is\n"
                 "  -> another `name:` gives a new volume, without the data",
@@ -92,8 +92,8 @@ class VolumePlanner:
             yield Refused(
                 f"{problem}\n  Docker can only make it anew, and {', '.join(others)} has it, too",
                 host=host,
-                hint="if that is a service of this project, include it in this run; otherwise, have its owner take the "
-                f"volume out of it\n  -> {undo}",
+                hint="if that is a service of this project, include it in this run; otherwise, have its "
+                f"owner take the volume out of it\n  -> {undo}",
             )
         elif report["verdict"] == OTHER_DATA and self._needs_answer(host, services):
             service = shlex.quote(self.choices.qualify(services[0]))

@@ -15,7 +15,7 @@ ANYWAY = {}
 NO_DRY_RUN = {"--dry-run": "no dry run"}
 DRY_RUN = {"--dry-run": {"dry_run": True}}
 STOP_TIME = {"stop_limit": StopLimit(60)}
-BOTH_TIMES = {"timeout": 60, "stop_limit": StopLimit(data_seconds=60)}
+BOTH_TIMES = {"timeout": 60, "stop_limit": StopLimit(least_seconds=60)}
 WAITS = {"--wait": ANYWAY, "--wait-timeout 60": {"timeout": 60}}
 COMMAND_OPTIONS = {
     **NO_DRY_RUN,

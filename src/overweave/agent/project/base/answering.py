@@ -35,7 +35,7 @@ def answer_requests(
             function = functions[request]
             try:
                 with open_project(function, name) as project:
-                    project.stop_seconds, project.data_stop_seconds = stop_limit
+                    project.stop_seconds, project.least_stop_seconds = stop_limit
                     value = function(project, *values, **keywords)
             except Exception as e:
                 kind, value = FAILED, e.args if isinstance(e, Failure) else [f"{request} failed: {e}"]

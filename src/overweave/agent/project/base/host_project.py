@@ -92,8 +92,8 @@ class HostProject:
     unbound_volumes: Sequence[str] = ()
     stop_seconds: int | None = None
     """How long each container has before it is killed, in place of its own time; negative for no limit."""
-    data_stop_seconds = 0
-    """How long a container with data has at least, unless there are `stop_seconds`."""
+    least_stop_seconds = 0
+    """How long a container that can use the time has at least, unless there are `stop_seconds`."""
 
     def __init__(self, name: str, engine: EngineClient | None = None) -> None:
         self.name = name

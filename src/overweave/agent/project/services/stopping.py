@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import signal
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote
@@ -13,6 +14,7 @@ from overweave.agent.project.base.frames import NOTE, send_frame
 from overweave.agent.project.base.host_project import ENGINE_SECONDS, HostProject, run_program
 from overweave.agent.project.base.state import STOPPED, get_label, has_volume, list_entries
 from overweave.agent.runtime.engine import EngineClient, EngineError
+from overweave.agent.runtime.serving import parse_signal
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -23,15 +25,19 @@ if TYPE_CHECKING:
 DOCKER_GRACE_SECONDS = 10
 KILL_SIGNALS = ("9", "KILL", "SIGKILL")
 CANT_STOP = "the containers can't be stopped"
+INITS = ("docker-init", "tini", "tini-static", "dumb-init", "catatonit")
+"""These wait for signals in a way that the kernel does not show."""
 
 
-class DataContainer(NamedTuple):
-    """A running container with data. ``name`` is how the caller names it, and ``grace`` is its own time."""
+class RunningContainer(NamedTuple):
+    """A container that is to stop. ``name`` is how the caller names it, and ``grace`` is its own time."""
 
     name: str
     id: str
     service: str
     grace: int
+    has_data: bool
+    hears_signal: bool
 
 
 def stop_containers(project: HostProject, ids: Collection[str], what: str = CANT_STOP) -> None:
@@ -51,13 +57,13 @@ def list_time_options(seconds: int | None) -> list[str]:
 
 def run_stops(project: HostProject, names: Collection[str], stop: Stop, *, data_first: bool = False) -> None:
     """Have ``stop`` work on services or on containers' IDs, with the options for their time. A program takes
-    one time for all, so those whose data needs another get a call of their own: the last, or the first."""
+    one time for all, so those that need another get a call of their own: the last, or the first."""
     # The project's client may be serving another thread.
     engine = EngineClient(ENGINE_SECONDS)
-    with_data, least = _list_data_containers(engine, project.name, names), project.data_stop_seconds
-    patient = {
-        found.name for found in with_data if project.stop_seconds is None and _is_shorter(found.grace, least)
-    }
+    least = project.least_stop_seconds if project.stop_seconds is None else 0
+    running = _list_running(engine, project.name, names, needs_all=bool(least))
+    with_data = [found for found in running if found.has_data]
+    patient = {c.name for c in running if (c.has_data or c.hears_signal) and _is_shorter(c.grace, least)}
     calls = [
         ([name for name in names if name not in patient], project.stop_seconds),
         (sorted(patient), least),
@@ -82,24 +88,43 @@ def _has_data(entry: Any) -> bool:
     return has_volume(entry) or any(os.path.isdir(path) or os.path.isfile(path) for path in sources)
 
 
-def _list_data_containers(engine: EngineClient, project: str, names: Collection[str]) -> list[DataContainer]:
-    """Return the named containers with data, except those that ask to be killed at once."""
+def hears_signal(pid: int, number: int) -> bool:
+    """Return whether a container's first process acts on a signal. The kernel drops one that it neither
+    catches nor blocks, so waiting for that process would only lengthen the outage."""
+    with contextlib.suppress(OSError), open(f"/proc/{pid}/status", errors="replace") as file:
+        status = {key: text.strip() for key, _, text in (line.partition(":") for line in file)}
+        heard = int(status["SigCgt"], 16) | int(status["SigBlk"], 16)
+        return status["Name"] in INITS or bool(number and heard & 1 << (number - 1))
+    return False
+
+
+def _list_running(
+    engine: EngineClient, project: str, names: Collection[str], *, needs_all: bool
+) -> list[RunningContainer]:
+    """Return the named containers, or only those with data. Those that ask to be killed at once are left out."""
     found = []
     for entry in list_entries(engine, project):
         key, service = entry["Id"], get_label(entry, "service")
         name = key if key in names else service
-        if name in names and entry["State"] not in STOPPED and _has_data(entry):
-            config = (engine.get(f"/containers/{key}/json") or {}).get("Config") or {}
-            if str(config.get("StopSignal")).upper() not in KILL_SIGNALS:
-                grace = config.get("StopTimeout")
-                found.append(
-                    DataContainer(name, key, service, DOCKER_GRACE_SECONDS if grace is None else grace)
-                )
+        if name not in names or entry["State"] in STOPPED or not (needs_all or _has_data(entry)):
+            continue
+        if not (container := engine.get(f"/containers/{key}/json")):
+            continue
+        number, grace = (
+            parse_signal(container["Config"].get("StopSignal") or "TERM"),
+            container["Config"].get("StopTimeout"),
+        )
+        if number != signal.SIGKILL:
+            grace = DOCKER_GRACE_SECONDS if grace is None else grace
+            hears = bool(container["HostConfig"].get("Init")) or hears_signal(
+                container["State"]["Pid"], number
+            )
+            found.append(RunningContainer(name, key, service, grace, _has_data(entry), hears))
     return found
 
 
 def _report_kills(
-    engine: EngineClient, containers: Sequence[DataContainer], seconds: int | None, began: float
+    engine: EngineClient, containers: Sequence[RunningContainer], seconds: int | None, began: float
 ) -> None:
     for container in containers:
         limit = container.grace if seconds is None else seconds
