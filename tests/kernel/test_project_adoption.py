@@ -149,6 +149,18 @@ def test_fetched_files_are_private_and_make_an_adoption_that_recreates_nothing(s
     assert not shop.plan().plan
 
 
+def test_rollback_to_what_plain_compose_has_run_asks_only_if_a_password_has_changed(shop):
+    shop.start_by_hand().fetch()
+    shop.type("up --force-recreate")
+    shop.type("rollback")
+    (shop.folder / ".env").write_text("PASSWORD=rotated\n")
+    shop.type("up")
+    with pytest.raises(Refused, match="bring back the former PASSWORD"):
+        shop.type("rollback --to=1")
+    shop.type("rollback --to=1 --former-secrets")
+    assert shop.find(shop.b).config["environment"]["PASSWORD"] == PASSWORD
+
+
 def test_fetch_overwrites_nothing_and_takes_the_env_files_of_the_override(shop, monkeypatch):
     shop.write_files()
     monkeypatch.chdir(shop.folder)

@@ -73,6 +73,6 @@ def test_timeout_only_adds_to_the_time_of_containers_that_can_use_it(shop, comma
 
 @pytest.mark.parametrize(("trap", "hears"), [("", False), ("trap : TERM;", True), ("trap : HUP;", False)])
 def test_process_hears_the_signals_that_it_catches(trap, hears):
-    with subprocess.Popen(("sh", "-c", f"{trap} echo; read line"), stdin=PIPE, stdout=PIPE) as process:
+    with subprocess.Popen(("/bin/sh", "-c", f"{trap} echo; read line"), stdin=PIPE, stdout=PIPE) as process:
         process.stdout.readline()
         assert hears_signal(process.pid, signal.SIGTERM) == hears

@@ -1,4 +1,4 @@
-"""Keeps a rollback from bringing back a password or a key unasked. It may have been revoked. Pure."""
+"""Keeps a rollback from bringing back a password or a key unasked. It may have been revoked."""
 
 from __future__ import annotations
 
@@ -8,12 +8,16 @@ from collections.abc import Iterator, Sequence
 
 from overweave.agent.model.data_keys import describe_path
 from overweave.agent.model.secret_values import URL_PASSWORD
+from overweave.agent.project.adoption.requests import inspect_containers
 from overweave.core.errors import Refused
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import join_first_items
+from overweave.fleet.session import Session
 from overweave.inventory.compose.variables import find_variable_names
+from overweave.projects.adoption.settings import list_own_variables
 from overweave.projects.planning.intent import Cause
 from overweave.projects.planning.model import ProjectPlan
+from overweave.projects.reading.variables import quote_value
 from overweave.projects.releases.history import Target, find_history
 
 SECRET_WORD = re.compile(
@@ -32,9 +36,12 @@ def is_named_like_secret(variable: str) -> bool:
     return bool(SECRET_WORD.search(variable))
 
 
-def refuse_former_secrets(project: ProjectPlan, target: Target, cause: Cause) -> Iterator[FormerSecrets]:
+def refuse_former_secrets(
+    session: Session, project: ProjectPlan, target: Target, cause: Cause
+) -> Iterator[FormerSecrets]:
     """Refuse a rollback to a ``target`` that has other secrets than those that run."""
-    if not (names := [*_list_former_variables(project), *_list_former_files(project)]):
+    variables = {*_list_former_variables(project), *_ask_for_adopted_variables(session, project, target)}
+    if not (names := [*sorted(variables), *_list_former_files(project)]):
         return
     running = find_history(project.states)["running"]
     has_other_images = any(
@@ -65,10 +72,35 @@ def _list_former_variables(project: ProjectPlan) -> list[str]:
         for service in (part.services[name] for name in part.services.keys() & project.started):
             given = part.variables.get_values(service.used_variables)
             for key, value in (*service.environment.items(), *given.items()):
-                if value and (is_named_like_secret(key) or URL_PASSWORD.search(str(value))):
+                if _is_secret(key, value):
                     sources = find_variable_names(str(value)) if key not in given else set()
                     secrets |= {key, *sources}
     return [name for name in project.variables if name in secrets]
+
+
+def _ask_for_adopted_variables(session: Session, project: ProjectPlan, target: Target) -> set[str]:
+    """Return the secrets that change with the return to what plain Compose has run. That release has its
+    values in other words than the records, so only the containers can tell."""
+    adopted = {name for name in project.started if "adopted" in target.versions.get(name, ())}
+    targets: dict[str, dict[str, list[str]]] = {
+        host: {name: [] for name in adopted if state.list_containers(name)}
+        for host, state in project.states.items()
+    }
+    answers = session.each(
+        [host for host in targets if targets[host]],
+        lambda host: project.bundle.remote.call(session, host, inspect_containers, targets[host]),
+    )
+    names = set()
+    for name, found in (pair for own in answers.all().values() for pair in own.items()):
+        present = {f"{key}={quote_value(value)}" for key, value in list_own_variables(found).items()}
+        for key, line in project.bundle.services[name].environment.items():
+            if line not in (*present, f'{key}=""') and _is_secret(key, line):
+                names.add(key)
+    return names
+
+
+def _is_secret(variable: str, value: object) -> bool:
+    return bool(value and (is_named_like_secret(variable) or URL_PASSWORD.search(str(value))))
 
 
 def _list_former_files(project: ProjectPlan) -> list[str]:

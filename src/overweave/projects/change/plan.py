@@ -162,7 +162,7 @@ def plan_change(session: Session, change: Change, orders: Sequence[Order]) -> Ch
         packages = _plan_packages(compose, decided, installs=session.wanted.install_docker)
     raise_refusals(refusals)
     if change.guards_secrets and (target := orders[0].intent.target):
-        raise_refusals([*refuse_former_secrets(projects[0], target, change.cause)])
+        raise_refusals([*refuse_former_secrets(session, projects[0], target, change.cause)])
     all_states = [state for project in projects for state in project.states.values()]
     lost = {host for project in projects for host in project.lost_hosts}
     preparation, changes = _join_plans(

@@ -101,7 +101,7 @@ def hears_signal(pid: int, number: int) -> bool:
 def _list_running(
     engine: EngineClient, project: str, names: Collection[str], *, needs_all: bool
 ) -> list[RunningContainer]:
-    """Return the named containers, or only those with data. Those that ask to be killed at once are left out."""
+    """Return the named containers, or only those with data, except those that ask to be killed at once."""
     found = []
     for entry in list_entries(engine, project):
         key, service = entry["Id"], get_label(entry, "service")
@@ -110,15 +110,11 @@ def _list_running(
             continue
         if not (container := engine.get(f"/containers/{key}/json")):
             continue
-        number, grace = (
-            parse_signal(container["Config"].get("StopSignal") or "TERM"),
-            container["Config"].get("StopTimeout"),
-        )
+        config, state = container["Config"], container["State"]
+        number, grace = parse_signal(config.get("StopSignal") or "TERM"), config.get("StopTimeout")
         if number != signal.SIGKILL:
             grace = DOCKER_GRACE_SECONDS if grace is None else grace
-            hears = bool(container["HostConfig"].get("Init")) or hears_signal(
-                container["State"]["Pid"], number
-            )
+            hears = bool(container["HostConfig"].get("Init")) or hears_signal(state["Pid"], number)
             found.append(RunningContainer(name, key, service, grace, _has_data(entry), hears))
     return found
 
