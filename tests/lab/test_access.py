@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import os
-import pty
 import re
-import termios
-import threading
 from itertools import takewhile
 
 import pytest
 from tests.harness.engines import read_current_version
-from tests.lab.bed import COMMAND_TIMEOUT_SECONDS
 from tests.lab.host_state import get_persistent_state
 from tests.lab.marks import on_current
 from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 from tests.lab.slot import NET
+from tests.lab.terminal import run_in_terminal
 from tests.unit.cli.test_fabfile import DOCUMENTED_FABFILE
 
 from overweave.lab.recipe import SUDO_PASSWORD
@@ -162,37 +158,6 @@ def test_sudo_user_can_deploy_and_destroy(clean):
     assert clean.deploy().out == NOTHING_TO_DO
     clean.fab("destroy-overlay", "--yes", inventory=path).ok()
     assert get_persistent_state(clean.state()) == get_persistent_state(clean.pristine)
-
-
-def run_in_terminal(bed, *words, answers, **more):
-    """Run `fab` on a terminal, type each answer at its prompt, and return the status and output.
-
-    An answer may be a function that returns the text.
-    """
-    master, slave = pty.openpty()
-    more = {"inventory": bed.inventory, "stdin": slave, "stdout": slave, "stderr": slave} | more
-    process = bed.start(*words, before=("setsid", "--ctty"), **more)
-    os.close(slave)
-    watchdog = threading.Timer(COMMAND_TIMEOUT_SECONDS, process.kill)
-    watchdog.start()
-    shown, answered, left = "", 0, list(answers)
-    try:
-        while True:
-            try:
-                shown += os.read(master, 4096).decode(errors="replace")
-            except OSError:  # the other end is gone
-                break
-            if left and left[0][0] in shown[answered:]:
-                answered, (_, answer) = len(shown), left.pop(0)
-                line = answer() if callable(answer) else answer
-                os.write(master, (f"{line}\n" if line.isprintable() else line).encode())
-        assert termios.tcgetattr(master)[3] & termios.ECHO, "it has left the terminal without echo"
-        return process.wait(), re.sub(r"\x1b\[[0-9;]*m", "", shown).replace("\r\n", "\n")
-    finally:
-        watchdog.cancel()
-        process.kill()
-        process.wait()
-        os.close(master)
 
 
 @on_current

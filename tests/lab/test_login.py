@@ -9,7 +9,7 @@ import pytest
 from tests.lab.bed import open_bed
 from tests.lab.marks import CURRENT, on_current
 from tests.lab.slot import SLOT, create_fresh_lab
-from tests.lab.test_access import run_in_terminal
+from tests.lab.terminal import run_in_terminal
 
 from overweave.cli.execution.status_line import ERASE_LINE
 from overweave.lab.recipe import SUDO_PASSWORD

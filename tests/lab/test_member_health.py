@@ -9,7 +9,7 @@ import pytest
 from tests.lab import drill, variety
 from tests.lab.marks import CURRENT
 from tests.lab.projects import PLUGIN, SERVER, Project, create_project_bed
-from tests.lab.test_access import run_in_terminal
+from tests.lab.terminal import run_in_terminal
 from tests.lab.test_addresses_boot import create_bed
 from tests.lab.test_reliance import list_words
 

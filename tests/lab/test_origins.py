@@ -10,6 +10,7 @@ import pytest
 from tests.kernel.project_fleet.clones import clone_project, commit_files
 from tests.lab.marks import CURRENT
 from tests.lab.projects import OVERWEAVE, Project, create_project_bed
+from tests.lab.terminal import run_in_terminal
 from tests.lab.test_released import extract_release
 
 pytestmark = pytest.mark.lab
@@ -90,6 +91,41 @@ def test_override_that_an_earlier_release_has_merged_stays_and_no_clone_drops_it
     site.type_in(site.folder, "down", "--yes").ok()
     (clone / ".env").unlink()
     site.refuse(clone, "web loses API_KEY", "up")
+
+
+def test_clone_without_the_override_of_production_opens_no_port(hosts, tmp_path):
+    (site := Site(hosts, "wiki")).begin(8083, PRODUCTION.replace("8081", "8083"))
+    site.type_in(site.folder, "up", "--yes", *site.place(web=2)).ok()
+    clone = clone_project(site.folder, tmp_path / "wiki")
+    ran = site.type_in(clone, "up", "--yes")
+    assert (site.is_open(8083), "REQUIRE_LOGIN" in site.read_variables(), ran.status) == (False, True, 4), ran
+
+
+def test_forgotten_env_file_gives_staging_none_of_the_secrets_of_production(hosts):
+    (site := Site(hosts, "staging")).begin(8084, "services: {}")
+    site.write({".env": "API_KEY=live\n", "staging.env": "API_KEY=test\n"})
+    site.type_in(
+        site.folder, "-p", "staging", "--env-file", "staging.env", "up", "--yes", *site.place(web=2)
+    ).ok()
+    remedy = site.refuse(site.folder, "staging.env", "-p", "staging", "up")
+    with site.expect_restarts():
+        site.type(*remedy, "--yes").ok()
+    assert "API_KEY=test" in site.read_variables()
+
+    site.write({"staging.env": "API_KEY=rotated\n"})
+    site.type(*remedy, "--yes").ok()
+    for answers, key in ((["", ""], "rotated"), (["a", "y"], "test")):
+        _, shown = run_in_terminal(
+            hosts,
+            *("rollback", "-p", "staging", *site.hosts),
+            answers=[*zip(("[a/No]", "[y/N]"), answers, strict=True)],
+            program=OVERWEAVE,
+            cwd=site.folder,
+            inventory=None,
+        )
+        assert ("the former API_KEY" in shown, f"API_KEY={key}" in site.read_variables()) == (True, True), (
+            shown
+        )
 
 
 def test_named_file_ships_no_override_of_a_developer(hosts):
