@@ -303,7 +303,8 @@ def test_failed_adoption_returns_to_all_settings_of_the_containers_whatever_thei
 
     odd.write({"compose.yaml": UNUSUAL})
     odd.up("--force-recreate", environment={"OF_SHELL": "mine"}, seconds=900).ok()
-    odd.fab("rollback", "--yes", seconds=900).ok()
+    assert "bring back the former /run/secrets/key\n" in odd.fab("rollback", "--yes").err
+    odd.fab("rollback", "--yes", "--former-secrets", seconds=900).ok()
     assert describe_containers(odd) == before
 
 

@@ -18,6 +18,7 @@ from overweave.agent.project.addresses.requests import (
 from overweave.agent.project.adoption.requests import (
     foresee_recreations,
     inspect_containers,
+    read_given_values,
     read_host_files,
     save_adopted_files,
 )
@@ -121,6 +122,7 @@ READING: tuple[Any, ...] = (
     list_failing_containers,
     survey_silence,
     survey_callees,
+    read_given_values,
     visit_sites,
     is_engine_prompt,
     list_logging,

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from overweave.agent.model.data_keys import describe_path
 from overweave.agent.model.secret_values import URL_PASSWORD
-from overweave.agent.project.adoption.requests import inspect_containers
+from overweave.agent.project.adoption.requests import read_given_values
+from overweave.agent.project.containers.container_secrets import SECRETS_FOLDER
 from overweave.core.errors import Refused
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import join_first_items
 from overweave.fleet.session import Session
 from overweave.inventory.compose.variables import find_variable_names
-from overweave.projects.adoption.settings import list_own_variables
 from overweave.projects.planning.intent import Cause
 from overweave.projects.planning.model import ProjectPlan
+from overweave.projects.reading.model import Service
 from overweave.projects.reading.variables import quote_value
 from overweave.projects.releases.history import Target, find_history
 
@@ -40,8 +41,10 @@ def refuse_former_secrets(
     session: Session, project: ProjectPlan, target: Target, cause: Cause
 ) -> Iterator[FormerSecrets]:
     """Refuse a rollback to a ``target`` that has other secrets than those that run."""
-    variables = {*_list_former_variables(project), *_ask_for_adopted_variables(session, project, target)}
-    if not (names := [*sorted(variables), *_list_former_files(project)]):
+    adopted = {name for name in project.started if "adopted" in target.versions.get(name, ())}
+    names = [*_list_former_variables(project), *_list_former_files(project, {*project.started} - adopted)]
+    names += sorted(_ask_for_adopted_secrets(session, project, adopted).difference(names))
+    if not names:
         return
     running = find_history(project.states)["running"]
     has_other_images = any(
@@ -78,37 +81,46 @@ def _list_former_variables(project: ProjectPlan) -> list[str]:
     return [name for name in project.variables if name in secrets]
 
 
-def _ask_for_adopted_variables(session: Session, project: ProjectPlan, target: Target) -> set[str]:
-    """Return the secrets that change with the return to what plain Compose has run. That release has its
-    values in other words than the records, so only the containers can tell."""
-    adopted = {name for name in project.started if "adopted" in target.versions.get(name, ())}
-    targets: dict[str, dict[str, list[str]]] = {
-        host: {name: [] for name in adopted if state.list_containers(name)}
+def _ask_for_adopted_secrets(session: Session, project: ProjectPlan, services: Collection[str]) -> set[str]:
+    """Return the secrets that change as some services return to what plain Compose has run. That release has
+    its settings in other words than the records, so only the containers can tell."""
+    bundle = project.bundle
+    files = {name: _list_secret_files(bundle.services[name]) for name in services}
+    targets = {
+        host: own
         for host, state in project.states.items()
+        if (own := {name: [*files[name]] for name in services if state.list_containers(name)})
     }
     answers = session.each(
-        [host for host in targets if targets[host]],
-        lambda host: project.bundle.remote.call(session, host, inspect_containers, targets[host]),
+        targets, lambda host: bundle.remote.call(session, host, read_given_values, targets[host])
     )
     names = set()
-    for name, found in (pair for own in answers.all().values() for pair in own.items()):
-        present = {f"{key}={quote_value(value)}" for key, value in list_own_variables(found).items()}
-        for key, line in project.bundle.services[name].environment.items():
+    for name, given in (pair for own in answers.all().values() for pair in own.items()):
+        present = {f"{key}={quote_value(value)}" for key, value in given["variables"].items()}
+        for key, line in bundle.services[name].environment.items():
             if line not in (*present, f'{key}=""') and _is_secret(key, line):
                 names.add(key)
+        names |= {target for target, signature in files[name].items() if given["files"][target] != signature}
     return names
+
+
+def _list_secret_files(service: Service) -> dict[str, str]:
+    """Return the signature of each kept file that an adopted service gets as a secret, by its target."""
+    trees = {target: mount.tree for target, mount in service.mounts.items()}
+    trees |= {target: service.attached.get(path, {}) for target, path in service.attachment_targets.items()}
+    return {at: tree["."].signature for at, tree in trees.items() if at.startswith(SECRETS_FOLDER) and tree}
 
 
 def _is_secret(variable: str, value: object) -> bool:
     return bool(value and (is_named_like_secret(variable) or URL_PASSWORD.search(str(value))))
 
 
-def _list_former_files(project: ProjectPlan) -> list[str]:
-    """Return the changing files of `secrets:`."""
+def _list_former_files(project: ProjectPlan, services: Collection[str]) -> list[str]:
+    """Return the changing files of some services' `secrets:`."""
     secrets = {
         describe_path(path)
-        for service in (project.bundle.services[name] for name in project.started)
+        for service in (project.bundle.services[name] for name in services)
         for target, path in service.attachment_targets.items()
-        if path and (target.startswith("/run/secrets/") or not service.body.get("configs"))
+        if path and (target.startswith(SECRETS_FOLDER) or not service.body.get("configs"))
     }
     return [path for path in project.attachments if path in secrets]

@@ -6,6 +6,7 @@ Compose never runs on the files of their folder, which a container may have writ
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import os
 import stat
 from typing import TYPE_CHECKING, Any, TypedDict
@@ -81,6 +82,27 @@ def inspect_containers(
             macs=_list_asked_macs(inspected),
             copied={path: text for path in unmounted for text in _read_copied_file(inspected, path)},
         )
+    return found
+
+
+class GivenValues(TypedDict):
+    """A container's ``variables``, and the SHA-256 of some of its ``files``."""
+
+    variables: dict[str, str]
+    files: dict[str, str]
+
+
+def read_given_values(project: HostProject, targets: Mapping[str, Sequence[str]]) -> dict[str, GivenValues]:
+    """Return what one container of each service has, with the files at its ``targets``."""
+    found = {}
+    for entry in project.list_entries(targets):
+        if container := project.engine.get(f"/containers/{entry['Id']}/json"):
+            service = get_label(entry, "service")
+            texts = {path: "".join(_read_copied_file(container, path)) for path in targets[service]}
+            found[service] = GivenValues(
+                variables=dict(word.partition("=")[::2] for word in container["Config"]["Env"] or ()),
+                files={path: hashlib.sha256(text.encode()).hexdigest() for path, text in texts.items()},
+            )
     return found
 
 
