@@ -89,7 +89,7 @@ def _ask_for_adopted_secrets(session: Session, project: ProjectPlan, services: C
     targets = {
         host: own
         for host, state in project.states.items()
-        if (own := {name: [*files[name]] for name in services if state.list_containers(name)})
+        if (own := {name: files[name] for name in services if state.list_containers(name)})
     }
     answers = session.each(
         targets, lambda host: bundle.remote.call(session, host, read_given_values, targets[host])
@@ -100,15 +100,19 @@ def _ask_for_adopted_secrets(session: Session, project: ProjectPlan, services: C
         for key, line in bundle.services[name].environment.items():
             if line not in (*present, f'{key}=""') and _is_secret(key, line):
                 names.add(key)
-        names |= {target for target, signature in files[name].items() if given["files"][target] != signature}
+        names.update(given["other_files"])
     return names
 
 
-def _list_secret_files(service: Service) -> dict[str, str]:
-    """Return the signature of each kept file that an adopted service gets as a secret, by its target."""
-    trees = {target: mount.tree for target, mount in service.mounts.items()}
-    trees |= {target: service.attached.get(path, {}) for target, path in service.attachment_targets.items()}
-    return {at: tree["."].signature for at, tree in trees.items() if at.startswith(SECRETS_FOLDER) and tree}
+def _list_secret_files(service: Service) -> dict[str, tuple[str, str]]:
+    """Return the secrets of an adopted service, as `read_given_values` takes them."""
+    files = {target: (mount.path, mount.tree) for target, mount in service.mounts.items()}
+    files |= {at: (path, service.attached.get(path, {})) for at, path in service.attachment_targets.items()}
+    return {
+        target: (path, tree["."].signature if tree else "")
+        for target, (path, tree) in files.items()
+        if path and target.startswith(SECRETS_FOLDER)
+    }
 
 
 def _is_secret(variable: str, value: object) -> bool:

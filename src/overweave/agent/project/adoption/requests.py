@@ -86,24 +86,37 @@ def inspect_containers(
 
 
 class GivenValues(TypedDict):
-    """A container's ``variables``, and the SHA-256 of some of its ``files``."""
+    """A container's ``variables``, and the paths at which it has ``other_files`` than it is to get."""
 
     variables: dict[str, str]
-    files: dict[str, str]
+    other_files: list[str]
 
 
-def read_given_values(project: HostProject, targets: Mapping[str, Sequence[str]]) -> dict[str, GivenValues]:
-    """Return what one container of each service has, with the files at its ``targets``."""
+def read_given_values(
+    project: HostProject, files: Mapping[str, Mapping[str, tuple[str, str]]]
+) -> dict[str, GivenValues]:
+    """Return what one container of each service has. ``files`` has, by service and target, the source that it
+    is to get, and the SHA-256 of that, or "" for a file that the host has already."""
     found = {}
-    for entry in project.list_entries(targets):
-        if container := project.engine.get(f"/containers/{entry['Id']}/json"):
-            service = get_label(entry, "service")
-            texts = {path: "".join(_read_copied_file(container, path)) for path in targets[service]}
-            found[service] = GivenValues(
-                variables=dict(word.partition("=")[::2] for word in container["Config"]["Env"] or ()),
-                files={path: hashlib.sha256(text.encode()).hexdigest() for path, text in texts.items()},
-            )
+    for entry in project.list_entries(files):
+        if not (container := project.engine.get(f"/containers/{entry['Id']}/json")):
+            continue
+        service, other_files = get_label(entry, "service"), []
+        for target, (source, signature) in files[service].items():
+            present = hashlib.sha256("".join(_read_copied_file(container, target)).encode()).hexdigest()
+            if present != (signature or _digest_host_file(locate_mount(project.record, source))):
+                other_files.append(target)
+        variables = dict(word.partition("=")[::2] for word in container["Config"]["Env"] or ())
+        found[service] = GivenValues(variables=variables, other_files=other_files)
     return found
+
+
+def _digest_host_file(path: str) -> str:
+    """Return the SHA-256 of a small file; "" if it is none."""
+    with contextlib.suppress(OSError), open_regular_file(os.path.realpath(path)) as file:
+        if file is not None:
+            return hashlib.sha256(read_start(file, MAX_TEXT_BYTES)).hexdigest()
+    return ""
 
 
 def _list_asked_macs(container: Any) -> dict[str, str]:
