@@ -124,8 +124,8 @@ def test_plan_says_who_waits_and_keeps_the_remedy_for_verbose(tmp_path):
     plan = plan_update(tmp_path, make_state(ports="80->80/tcp"))
     assert list_held(plan) == ["web"]
     assert read_words(render_placements([plan])).endswith(
-        "stopped first: web (it has no health check) callers wait for web, up to 55 s; that saves no UDP, "
-        "and no open connection of a pool or WebSocket --verbose says how to start web first"
+        "stopped first: web (it has no health check) callers wait for web, up to 55 s; open connections "
+        "are cut, and UDP does not wait --verbose says how to start web first"
     )
     assert placements_to_json([plan])[0]["holds"] == {"services": ["web"], "gaps": []}
     token = VERBOSITY.set(Verbosity.VERBOSE)

@@ -32,8 +32,8 @@ def render_outlook(outlook: HoldOutlook) -> Iterator[RenderableType]:
     """Yield a line for the services whose callers wait, and one for the calls that don't."""
     if outlook.services:
         yield _render_line(
-            f"callers wait for {join_first_items(outlook.services, MAX_NAMES)}, up to {HOLD_SECONDS} s; that "
-            "saves no UDP, and no open connection of a pool or WebSocket"
+            f"callers wait for {join_first_items(outlook.services, MAX_NAMES)}, up to {HOLD_SECONDS} s; open "
+            "connections are cut, and UDP does not wait"
         )
     parts = []
     for (calls, why), names in group_by_key(((g.calls, g.why), g.service) for g in outlook.gaps).items():
