@@ -11,6 +11,7 @@ import hashlib
 import itertools
 import json
 import os
+import re
 import stat
 import time
 from collections import deque
@@ -39,6 +40,13 @@ ENTRY_POINT_SECONDS, MAX_DIGESTED_FILE, MAX_DIGESTED_BYTES = 60, 1 << 20, 64 << 
 the last one are compared by their content."""
 SYSTEM_FOLDERS = ("/proc", "/sys", "/dev", "/run")
 SUFFIX = ".census"
+DATABASE_FILE = re.compile(
+    r"\.(db3?|sqlite3?|duckdb|mdb|rdb|aof)$|^(PG_VERSION|CURRENT|WiredTiger|ibdata1)$", re.IGNORECASE
+)
+"""A folder with such a file is a database's, where any new file may be a part of the old ones."""
+JOURNAL_SUFFIXES = ("-wal", "-journal", ".wal")
+"""The name of a database of any name, with one of these, has changes that the database itself lacks."""
+STATELESS_SUFFIXES = ("-shm", ".lock", ".pid")
 
 Stamp = List[Any]
 """A file's inode, size and time of change; the digest of its content, or ""; whether `up` has shipped it."""
@@ -274,3 +282,24 @@ def _list_changes(project: HostProject, header: Header, folder: Folder) -> Itera
         is_same = digest and info.st_size == stamp[1] and _digest_file(path, info) == digest
         if not ((is_of_old_container and info.st_ino == stamp[0]) or is_shipped or is_same):
             yield f"{target} has been changed"
+    yield from _list_database_parts(project, header, folder)
+
+
+def _list_database_parts(project: HostProject, header: Header, folder: Folder) -> Iterator[str]:
+    """Yield the new files that may have changed a database beside them, as SQLite's write-ahead log does."""
+    has_database = any(map(DATABASE_FILE.search, folder.files))
+    since = 0 if folder.is_remote else header.started
+    with contextlib.suppress(FileNotFoundError, NotADirectoryError), os.scandir(folder.path) as entries:
+        for entry in (entry for entry in entries if entry.name not in folder.files):
+            bases = (entry.name[: -len(end)] for end in JOURNAL_SUFFIXES if entry.name.endswith(end))
+            is_part = has_database or any(base in folder.files for base in bases)
+            is_harmless = entry.name.endswith(STATELESS_SUFFIXES) or entry.path in project.manifest
+            if is_part and not is_harmless and _has_new_content(entry, since):
+                yield f"{os.path.join(folder.target, entry.name)} is new beside a database"
+
+
+def _has_new_content(entry: os.DirEntry[str], since: int) -> bool:
+    with contextlib.suppress(FileNotFoundError):
+        info = entry.stat(follow_symlinks=False)
+        return stat.S_ISREG(info.st_mode) and info.st_size > 0 and info.st_ctime_ns > since
+    return False
