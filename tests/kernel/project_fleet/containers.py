@@ -174,6 +174,7 @@ class Container:
         statuses = {
             "created": "Created",
             "running": "Up 24 hours" + (f" ({health})" if health else ""),
+            "restarting": f"Restarting ({self.exit_code}) 1 second ago",
             "exited": f"Exited ({self.exit_code}) 24 hours ago",
         }
         return {

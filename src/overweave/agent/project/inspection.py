@@ -196,7 +196,7 @@ def _inspect_needs(
     entries = project.engine.get("/containers/json?all=1") if ports or names or networks else []
     wanted = [Ports(*row) for row in ports]
     return {
-        "port_holders": find_port_holders(entries, wanted),
+        "port_holders": find_port_holders(project, entries, wanted),
         "name_holders": {get_name(e): describe_holder(e) for e in entries if get_name(e) in names},
         "missing_addresses": list_missing_addresses(wanted),
         "missing_paths": [path for path in paths if not _has_path(project, path)],

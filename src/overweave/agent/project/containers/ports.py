@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 LISTENING = {"tcp": "0A", "udp": "07"}
 """The states in /proc/net."""
+ESTABLISHED = "01"
 FINISHED = ("06", "07")
 """TIME_WAIT and CLOSE, in which a TCP connection has nothing left to deliver."""
 
@@ -32,7 +33,9 @@ def describe_holder(entry: Any) -> Holder:
     return Holder(f"the container {get_name(entry)}", *labels)
 
 
-def find_port_holders(entries: Sequence[Any], wanted: Sequence[Ports]) -> list[tuple[Ports, Holder]]:
+def find_port_holders(
+    project: HostProject, entries: Sequence[Any], wanted: Sequence[Ports]
+) -> list[tuple[Ports, Holder]]:
     """Return the taken ports among the wanted ones. ``entries`` are the host's containers."""
     holders = [
         (ports, describe_holder(entry))
@@ -49,8 +52,28 @@ def find_port_holders(entries: Sequence[Any], wanted: Sequence[Ports]) -> list[t
         clashing = (other for other in wanted if ports[1:] not in published and _may_clash(ports, other))
         for other in clashing:
             if _try_port(other.address, ports.first, ports.protocol) == errno.EADDRINUSE:
-                holders.append((ports._replace(address=other.address), _find_owner(inode, entries)))
+                owner = _find_publisher(project, ports) or _find_owner(inode, entries)
+                holders.append((ports._replace(address=other.address), owner))
     return holders
+
+
+def _find_publisher(project: HostProject, ports: Ports) -> Holder | None:
+    """Return the container for which Docker listens at a port, although its list shows none. That of a
+    container which keeps crashing comes and goes."""
+    for entry in project.engine.get("/containers/json?all=1"):
+        if entry["State"] in ("running", "restarting"):
+            container = project.engine.get(f"/containers/{entry['Id']}/json") or {}
+            if any(map(ports.overlaps, _list_bindings(container))):
+                return describe_holder(entry)
+    return None
+
+
+def _list_bindings(container: Any) -> Iterator[Ports]:
+    """Yield the host's ports that an inspected container asks for, whatever its state."""
+    for key, bindings in ((container.get("HostConfig") or {}).get("PortBindings") or {}).items():
+        for binding in (binding for binding in bindings or () if binding.get("HostPort", "").isdigit()):
+            number = int(binding["HostPort"])
+            yield Ports(binding.get("HostIp", ""), number, number, key.partition("/")[2].lower() or "tcp")
 
 
 def _may_clash(held: Ports, wanted: Ports) -> bool:
@@ -83,7 +106,7 @@ def list_served_ports(container: Any, protocol: str = "tcp") -> set[int]:
 def list_served_addresses(container: Any, protocol: str = "tcp") -> list[tuple[str, int]]:
     """Return the same with the address to which each port is bound."""
     bound = _list_bound_ports(container["State"]["Pid"], protocol) if container else ()
-    return [(address, port) for address, port in bound if not address.startswith("127.") and address != "::1"]
+    return [(address, port) for address, port in bound if not _is_loopback(address)]
 
 
 def _list_bound_ports(pid: int, protocol: str) -> list[tuple[str, int]]:
@@ -107,6 +130,17 @@ def is_idle(project: HostProject, container_id: str) -> bool:
     )
 
 
+def has_outward_connection(container: Any) -> bool:
+    """Return whether an inspected container has an open TCP connection to another one, or to a host."""
+    rows = _read_sockets(container["State"]["Pid"], "tcp")
+    peers = ((_read_address(row[1]), _read_address(row[2])) for row in rows if row[3] == ESTABLISHED)
+    return any(own != other and not _is_loopback(other) for own, other in peers)
+
+
+def _is_loopback(address: str) -> bool:
+    return address.startswith("127.") or address == "::1"
+
+
 def _read_sockets(pid: int | str, protocol: str) -> Iterator[list[str]]:
     """Yield the columns of each socket in a process's network, for IPv4 and IPv6."""
     for name in (protocol, f"{protocol}6"):
@@ -120,9 +154,16 @@ def _list_listeners(
     """Yield the port and the inode of each socket that waits for callers, in a process's network."""
     for protocol in protocols:
         for fields in (row for row in _read_sockets(pid, protocol) if row[3] == LISTENING[protocol]):
-            words, port = fields[1].split(":")
-            packed = b"".join(struct.pack("=I", int(words[i : i + 8], 16)) for i in range(0, len(words), 8))
-            yield Ports(_format_address(packed), int(port, 16), int(port, 16), protocol), fields[9]
+            port = int(fields[1].split(":")[1], 16)
+            yield Ports(_read_address(fields[1]), port, port, protocol), fields[9]
+
+
+def _read_address(field: str) -> str:
+    """Return the address in a column of /proc/net, which also has a port."""
+    words = field.split(":")[0]
+    return _format_address(
+        b"".join(struct.pack("=I", int(words[i : i + 8], 16)) for i in range(0, len(words), 8))
+    )
 
 
 def _format_address(packed: bytes) -> str:
