@@ -1,10 +1,15 @@
 """Which services with data go back after a release has failed, and what the run then says."""
 
+import contextlib
 import json
 import os
 import re
 import shlex
+import shutil
+import socket
+import sqlite3
 import subprocess
+import time
 
 import pytest
 from tests.kernel.project_fleet import tool
@@ -12,6 +17,7 @@ from tests.kernel.test_project_data import Shop
 
 from overweave.agent.model.placement import STATE_FOLDER
 from overweave.core.errors import OverweaveError
+from overweave.operations import change as operation
 
 pytestmark = pytest.mark.kernel
 
@@ -106,6 +112,64 @@ def test_service_that_has_touched_a_file_stays_and_the_last_lines_say_so(blog, s
     assert (blog.list_images(), blog.list_censuses()) == (["web:1", "worker:1"], [])
 
 
+@pytest.mark.parametrize("name", ["db", "shop.sqlite"])
+@pytest.mark.parametrize(
+    "statement", ["alter table users rename column name to login", "select * from users"]
+)
+def test_migration_that_is_only_in_the_write_ahead_log_keeps_the_old_image_away(
+    blog, tmp_path, name, statement
+):
+    # SQLite would resolve the link by which the host's files are reached.
+    path = tmp_path / name
+    with contextlib.closing(sqlite3.connect(path)) as database:
+        database.executescript("pragma journal_mode=wal; create table users (name)")
+    shutil.copy(path, blog.begin().uploads)
+    with contextlib.closing(sqlite3.connect(path)) as database:
+        database.execute(statement)
+        lines = blog.fail(2, f"cp {path}-wal {path}-shm .")
+    has_changed = statement.startswith("alter")
+    assert (f"/uploads/{name}-wal is new beside a database on b" in lines[0]) == has_changed
+    assert blog.find(blog.b, "web").config["image"].endswith(":2") == has_changed
+
+
+def test_port_of_a_container_that_keeps_crashing_is_its_own(blog):
+    with socket.socket() as proxy:
+        proxy.bind(("127.0.0.1", 0))
+        ports = [f"{proxy.getsockname()[1]}:80"]
+        web = blog.begin(ports=ports).find(blog.b, "web")
+        # Docker listens for it, although its list has no port for a container between two starts.
+        proxy.listen()
+        web.is_running = False
+        with pytest.raises(OverweaveError, match=r"get the port .* the program"):
+            blog.release(2, ports=ports)
+        web.state = "restarting"
+        blog.release(2, ports=ports)
+    assert blog.list_images() == ["web:2", "worker:2"]
+
+
+def test_undo_says_so_if_what_it_has_put_back_crashes(blog, monkeypatch):
+    def crash_after(session, change):
+        held = run_way_back(session, change)
+        web = blog.find(blog.b, "web")
+        web.restart_codes.append(1)
+        web.started = time.time()
+        return held
+
+    run_way_back = operation._run_way_back
+    monkeypatch.setattr(operation, "_run_way_back", crash_after)
+    assert blog.begin().fail(2) == [
+        "shop is still broken: web has gone back to release 1, and keeps crashing on b; "
+        "`overweave logs -p shop web` has its log"
+    ]
+
+
+def test_undo_names_the_service_with_data_that_a_new_image_could_reach(blog):
+    assert blog.begin().fail(2, crashing="worker", image="web:1") == [
+        "shop is back at release 1",
+        "another image of worker has run beside web, and no migration is undone",
+    ]
+
+
 def test_what_the_old_container_does_while_it_stops_is_no_change(blog):
     blog.begin().run_script("mkdir tmp; touch tmp/session pid")
     blog.find(blog.b, "web").on_stop = lambda: blog.run_script("rm -r pid tmp; echo more >> 2026/photo")
@@ -123,7 +187,7 @@ def test_service_that_writes_only_when_it_stops_stays_and_the_others_go_back(blo
             container.on_stop = lambda: blog.run_script("echo two > index")
 
     blog.begin().b.engine.on_start = start
-    first, second = blog.fail(2, crashing="worker")
+    first, second, _ = blog.fail(2, crashing="worker")
     assert first.startswith(
         "shop is only partly undone: web stays at the new version, because /uploads/index"
     )

@@ -183,6 +183,7 @@ class StartOutcome(TypedDict, total=False):
     - ``has_old_content``: some container may still have the ``content`` or the ``inputs`` of before.
     - ``restarted_at``: when its containers were last restarted in place of a replacement.
     - ``has_listened``: its containers before this start took TCP connections.
+    - ``at_work``: the ID of a container that was still at work when its time was up.
     """
 
     shape: Shape
@@ -191,6 +192,7 @@ class StartOutcome(TypedDict, total=False):
     has_old_content: bool
     restarted_at: float
     has_listened: bool
+    at_work: str
 
 
 class Started(StartOutcome):

@@ -86,7 +86,7 @@ from overweave.agent.project.readiness.members import (
     list_failing_containers,
     survey_silence,
 )
-from overweave.agent.project.readiness.waiting import await_services
+from overweave.agent.project.readiness.waiting import await_services, describe_troubles
 from overweave.agent.project.readiness.watching import watch_services
 from overweave.agent.project.releases.kept_files import inspect_releases, receive_snapshot
 from overweave.agent.project.releases.retention import read_history, update_history
@@ -119,6 +119,7 @@ READING: tuple[Any, ...] = (
     survey_health,
     await_members,
     describe_readiness,
+    describe_troubles,
     list_failing_containers,
     survey_silence,
     survey_callees,

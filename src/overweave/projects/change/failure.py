@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from functools import partial
 
 from overweave.agent.project.data.census import compare_censuses
+from overweave.agent.project.readiness.waiting import describe_troubles
 from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, OverweaveError, Refused
 from overweave.core.findings import Finding
 from overweave.deploy.changes import apply_plan
@@ -25,7 +26,7 @@ from overweave.remote.steps import Stage, make_plan
 from .model import Change
 from .networks import find_faults_below
 from .plan import ChangePlan
-from .undo import Undoing, for_undo
+from .undo import Trouble, Undoing, for_undo
 
 Undo = Callable[[Change], Sequence[Finding]]
 """Runs a way back, and returns the errors for the files that it has left as they were."""
@@ -124,7 +125,9 @@ def _undo_projects(
         try:
             moved = joint if project.is_joint else arrived[project.name]
             lines += _undo_project(
-                partial(_decide_undo, session, planned.change, project, moved), announce_and_undo
+                partial(_decide_undo, session, planned.change, project, moved),
+                announce_and_undo,
+                partial(_find_troubles, session, project),
             )
         except Interrupted:
             raise
@@ -152,13 +155,29 @@ def _decide_undo(
     return for_undo(failed, project, states, arrived, comparisons.all(), refused)
 
 
-def _undo_project(decide: Callable[[Mapping[str, str]], Undoing], undo: Undo) -> Sequence[str]:
+def _find_troubles(session: Session, project: ProjectPlan, services: Collection[str]) -> list[Trouble]:
+    """Look at the containers that a way back has given some services."""
+    former = [container.id for state in project.states.values() for container in state.containers]
+    answers = session.each(
+        [host for host, state in project.states.items() if services and state.machine],
+        lambda host: project.bundle.remote.call(session, host, describe_troubles, [*services], former),
+    )
+    return sorted(
+        Trouble(name, host, text) for host, own in answers.all().items() for name, text in own.items()
+    )
+
+
+def _undo_project(
+    decide: Callable[[Mapping[str, str]], Undoing],
+    undo: Undo,
+    find_troubles: Callable[[Collection[str]], Sequence[Trouble]],
+) -> Sequence[str]:
     """Take the way back, and return its lines. If a service with data turns out to have none, the other
     services still go back."""
     undoing = decide({})
     while undoing.change:
         try:
-            return undoing.describe_result(undo(undoing.change))
+            return undoing.describe_result(undo(undoing.change), find_troubles(undoing.back))
         except (ConnectionProblem, Interrupted):
             raise
         except OverweaveError as e:

@@ -80,7 +80,7 @@ def add_tied(staying: Mapping[str, str], ties: Collection[Tie]) -> dict[str, str
 def _list_data_ties(project: ProjectPlan, states: States, comparisons: Comparisons) -> Iterator[Tie]:
     """Yield the services with a new image that mount what another such one writes to. Their own census does
     not show what that has written before they were replaced."""
-    services, hosts = project.bundle.services, _locate_new_images(states)
+    services, hosts = project.bundle.services, locate_new_images(states)
     compared = {name for found in comparisons.values() for name in found}
     bound = {n for n in hosts.keys() & services if n in compared or not services[n].update.may_go_back}
     kept = find_kept_data(project.states, project.bundle, hosts=project.hosts)
@@ -90,7 +90,7 @@ def _list_data_ties(project: ProjectPlan, states: States, comparisons: Compariso
                 yield Tie(name, data.service, data.what)
 
 
-def _locate_new_images(states: States) -> dict[str, set[str]]:
+def locate_new_images(states: States) -> dict[str, set[str]]:
     """Return the hosts on which each service has started with another image than that of the release."""
     released, hosts = find_history(states)["running"], dict[str, set[str]]()
     for host, state in states.items():

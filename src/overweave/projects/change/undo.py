@@ -16,6 +16,7 @@ from overweave.core.wording import join_first_items
 from overweave.projects.planning.intent import Cause
 from overweave.projects.planning.members import is_well
 from overweave.projects.planning.model import ProjectPlan
+from overweave.projects.reading.kept_data import list_present_keepers
 from overweave.projects.releases.advice import advise_on_unfinished
 from overweave.projects.releases.history import Target, find_history
 from overweave.projects.releases.moves import list_former_hosts
@@ -23,24 +24,42 @@ from overweave.projects.steps.members import describe_members
 from overweave.projects.survey.facts import States, find_placement
 
 from .model import Change, Destination, Instructions, Kept, Networks
-from .returns import Comparisons, Returns, add_tied, judge_returns, list_replaced
+from .returns import Comparisons, Returns, add_tied, judge_returns, list_replaced, locate_new_images
 
 BROKEN = "is still broken"
+AT_WORK = "it is still at work, and a stop might leave data half changed"
+
+
+class Trouble(NamedTuple):
+    """What is wrong with a ``service`` on a ``host``, as a predicate."""
+
+    service: str
+    host: str
+    text: str
 
 
 class Undoing(NamedTuple):
     """The change that leads back, if any, and the lines that say what has then become of the project. The
-    ``returning`` services go back although they have data."""
+    ``returning`` services go back although they have data, and ``back`` are all that do."""
 
     change: Change | None
     lines: Sequence[str] = ()
     returning: Collection[str] = ()
+    back: Collection[str] = ()
 
-    def describe_result(self, held: Sequence[Finding]) -> list[str]:
-        """Return the lines after a way back that has left the ``held`` files as they were."""
-        destination = self.change and self.change.destination
-        arrival = [destination.describe_arrival(has_other_files=bool(held))] if destination else []
-        return [*arrival, *self.lines, *(f"{found.host}: {found.seen}; {found.fix}" for found in held)]
+    def describe_result(self, held: Sequence[Finding], troubles: Sequence[Trouble]) -> list[str]:
+        """Return the lines after a way back that has left the ``held`` files as they were, and whose new
+        containers have these ``troubles``."""
+        assert self.change
+        name, destination = self.change.projects[0].name, self.change.destination
+        verdicts = [
+            f"{name} {BROKEN}: {service} has gone back to release {self.change.release}, and {text} on "
+            f"{host}; `overweave logs -p {name} {service}` has its log"
+            for service, host, text in troubles
+        ]
+        if destination and not troubles:
+            verdicts = [destination.describe_arrival(has_other_files=bool(held))]
+        return [*verdicts, *self.lines, *(f"{found.host}: {found.seen}; {found.fix}" for found in held)]
 
 
 def for_undo(
@@ -78,7 +97,8 @@ def for_undo(
     # A move changes no version. If a service has written on its new host, the data's rules keep it there.
     is_move = failed.cause.kind in (DRAIN, UNDRAIN)
     returns = Returns() if is_move else judge_returns(project, states, comparisons, replaced)
-    staying = {} if is_move else add_tied({**refused, **returns.staying}, returns.ties)
+    working = dict.fromkeys(_list_working(states) & replaced, AT_WORK)
+    staying = {} if is_move else add_tied({**refused, **returns.staying, **working}, returns.ties)
     while spared := _find_spared_members(project, states, staying, replaced_members):
         staying |= {service: f"its cluster lacks {lacking}" for service, lacking in spared.items()}
         staying = add_tied(staying, returns.ties)
@@ -91,9 +111,11 @@ def for_undo(
         change = replace(change, destination=Destination(name, f"release {history['current']}"))
     if jobs := sorted(replaced.intersection(project.outcomes.get("run", ()))):
         lines.append(f"{', '.join(jobs)} has run, and no migration is undone")
+    if not is_move:
+        lines += _describe_migrations(project, states, back)
     if failed.cause.kind == UP:
         lines += _describe_secrets(project, back)
-    return Undoing(change, lines, returns.upgraded - staying.keys())
+    return Undoing(change, lines, returns.upgraded - staying.keys(), back)
 
 
 def _describe_versions(
@@ -114,6 +136,34 @@ def _describe_versions(
     yield f"{name} {verdict}: {reasons}; {_advise(failed, name, history, staying)}"
     if back:
         yield f"{', '.join(sorted(back))} has gone back to release {history['current']}"
+
+
+def _list_working(states: States) -> set[str]:
+    """Return the services with a container that was still at work when its time was up, and runs on."""
+    spared = {last.get("at_work") for state in states.values() for last in state.record["started"].values()}
+    return {
+        c.service for state in states.values() for c in state.containers if c.is_running and c.id in spared
+    }
+
+
+def _describe_migrations(project: ProjectPlan, states: States, back: Collection[str]) -> Iterator[str]:
+    """Yield the warning for the services that go ``back`` after another image of theirs could reach a service
+    with data."""
+    services, started = project.bundle.services, locate_new_images(states)
+    # The containers of a failed rollout are gone by now.
+    ran = {name for name in services.keys() & back if name in started or _has_other_image(project, name)}
+    # Those that go back themselves have had their files compared.
+    keepers = list_present_keepers(states) & services.keys() - ran
+    pairs = [(n, k) for n in ran for k in keepers if {*services[n].networks} & {*services[k].networks}]
+    if pairs:
+        callers, reached = (join_first_items(sorted({*names}), 5) for names in zip(*pairs, strict=True))
+        yield f"another image of {callers} has run beside {reached}, and no migration is undone"
+
+
+def _has_other_image(project: ProjectPlan, service: str) -> bool:
+    """Return whether a run has built a service's image, or has given it another name."""
+    names = {c.image for state in project.states.values() for c in state.list_containers(service)}
+    return service in project.outcomes.get("built", ()) or project.bundle.services[service].image not in names
 
 
 def _describe_secrets(project: ProjectPlan, back: Collection[str]) -> Iterator[str]:

@@ -17,6 +17,7 @@ from overweave.agent.runtime.serving import IDLE_POLL_SECONDS, mark_passed
 
 from .crash_loops import RECOVERY_SECONDS, CrashLoop
 from .health_checks import DEFAULT_SECONDS, HealthCheck, find_waiting_proxy, read_health
+from .work import StillAtWork, WorkMeter
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -29,7 +30,10 @@ CRASH_SECONDS = 60
 UNHEALTHY_SECONDS = 20
 """How long a container may be unhealthy, unless another waits for it. Compose would not have looked."""
 UNHEALTHY_HINT = "if it only needs longer to start, give its health check a `start_period`"
-STARTING = "is starting"
+AT_WORK_HINT = (
+    "it was not stopped. If it only needs longer, wait until it is done, and run the same command again"
+)
+STARTING, UNHEALTHY = "is starting", "is unhealthy"
 FOREVER = float("inf")
 
 
@@ -84,6 +88,9 @@ def await_services(
         try:
             sighting = await_container(project, entry["Id"], service, expectation, seconds)
         except Failure as e:
+            if isinstance(e, StillAtWork):
+                e.spare_container(project)
+                project.save_record()
             if not expectation.is_optional:
                 raise
             send_frame(NOTE, f"warning: {e.args[0]}; the run goes on without it")
@@ -122,12 +129,13 @@ def await_container(
     """Wait until a container is healthy, or has ended well. Raises `Failure` with its log.
 
     With ``ports``, it does not wait for Docker's check, provided that the container listens at all of them.
-    One without a check that ``is_awaited_later`` need not settle now, once it listens.
+    One without a check that ``is_awaited_later`` need not settle now, once it listens. One that is at work
+    has all the ``seconds``, whatever its check says.
     """
     started = shown = time.monotonic()
     first_seen: dict[str, float] = {}
     container = _inspect_container(project, container_id, service)
-    crashes = CrashLoop(project, container["RestartCount"])
+    crashes, work = CrashLoop(project, container["RestartCount"]), WorkMeter()
     early = _EarlyCheck(project, container, service, seconds, ports)
     while True:
         problem = _find_problem(container, expectation)
@@ -143,25 +151,29 @@ def await_container(
         if not problem:
             break
         is_new = problem.text not in first_seen
+        work.look(container)
         is_final = now - first_seen.setdefault(problem.text, now) >= problem.patience
-        if is_final or now - started > seconds:
-            late = "" if is_final else f" after {seconds:g} s (--timeout)"
+        if is_final and problem.text == UNHEALTHY:
+            is_final = not work.has_just_finished(container, early.check.interval)
+        is_late = now - started > seconds
+        is_at_work = (is_final or is_late) and expectation.role != JOB and work.is_at_work(container)
+        if is_late or (is_final and not is_at_work):
+            late = "" if is_final and not is_at_work else f" after {seconds:g} s (--timeout)"
             log = read_log(container, early.check)
+            if is_at_work:
+                message = f"service {service} is still at work{late}, and does not listen yet"
+                raise StillAtWork(service, container_id, message, log, AT_WORK_HINT)
             raise Failure(f"service {service} {problem.text}{late}", log, problem.hint)
         if is_new and container["State"]["Status"] == "restarting":
             last_line = read_last_words(container, 1).splitlines()[:1]
             send_frame(NOTE, ": ".join((f"{service} has crashed, and Docker tries again", *last_line)))
         elif now > shown + 5:
             shown = now
-            send_frame(BUSY, f"waiting: {service} {problem.text}")
+            send_frame(BUSY, f"waiting: {service} {problem.text}{', and still at work' * is_at_work}")
         unsettled = SETTLE_SECONDS - _measure_age(container)
         time.sleep(unsettled if 0 < unsettled < POLL_SECONDS else POLL_SECONDS)
         container = _inspect_container(project, container_id, service)
-    if (
-        "is unhealthy" in first_seen
-        and container["State"]["Status"] == "running"
-        and expectation.role != MEMBER
-    ):
+    if UNHEALTHY in first_seen and container["State"]["Status"] == "running" and expectation.role != MEMBER:
         send_frame(NOTE, f"warning: {service} was unhealthy at first: give its health check a `start_period`")
     return Sighting(
         container=container_id,
@@ -183,6 +195,24 @@ def is_ready_now(
     if _find_problem(container, expectation):
         return False
     return not (must_listen and _is_silent(project, container))
+
+
+def describe_troubles(
+    project: HostProject, services: Collection[str], former: Collection[str]
+) -> dict[str, str]:
+    """Return what is wrong right now with each of some services whose containers crash or are unhealthy. The
+    ``former`` containers don't count."""
+    troubles = {}
+    for entry in (
+        e for e in project.list_entries(services) if e["Id"] not in former and e["State"] != "created"
+    ):
+        container = project.engine.get(f"/containers/{entry['Id']}/json")
+        problem = container and _find_problem(container, Expectation())
+        if problem and (problem.text != STARTING or container["RestartCount"]):
+            troubles[get_label(entry, "service")] = (
+                "keeps crashing" if problem.text == STARTING else problem.text
+            )
+    return troubles
 
 
 def _is_silent(project: HostProject, container: Any) -> bool:
@@ -295,8 +325,8 @@ def _find_problem(container: Any, expectation: Expectation) -> Problem | None:
         return Problem("has not finished", FOREVER)
     health = read_health(container)
     if health == "unhealthy" and role == MEMBER:
-        return Problem("is unhealthy", FOREVER)
+        return Problem(UNHEALTHY, FOREVER)
     if health == "unhealthy":
-        return Problem("is unhealthy", 0 if role == AWAITED else UNHEALTHY_SECONDS, UNHEALTHY_HINT)
+        return Problem(UNHEALTHY, 0 if role == AWAITED else UNHEALTHY_SECONDS, UNHEALTHY_HINT)
     is_ready = health == "healthy" if health else _has_settled(container)
     return None if is_ready else Problem(STARTING, FOREVER)

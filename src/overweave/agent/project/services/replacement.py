@@ -21,6 +21,7 @@ from overweave.agent.project.data.rescues import rescue_files
 from overweave.agent.project.readiness.health_checks import check_unchecked
 from overweave.agent.project.readiness.waiting import Expectation, await_container
 from overweave.agent.project.readiness.watching import Watch, WatchFailure, watch_containers
+from overweave.agent.project.readiness.work import StillAtWork
 from overweave.agent.runtime.serving import hide_containers
 
 from .draining import Drain
@@ -268,6 +269,10 @@ def _start_successors(
                     later = rollout.expectation._replace(may_crash=rollout.may_crash_later)
                     rollout.watches[key] = Watch(project, seen, later, seconds)
         except Failure as e:
+            if isinstance(e, StillAtWork):
+                e.spare_container(project)
+                project.record["journal"][e.service].append(e.container)
+                rollout.new.remove(e.container)
             if not rollout.expectation.is_optional:
                 raise
             failed.append(rollout.service)
