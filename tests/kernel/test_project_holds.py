@@ -119,6 +119,16 @@ def test_callers_wait_until_a_release_that_crashes_is_undone(project_hosts, tmp_
     assert site.take_moments() == [*HELD, HELD[1]]
 
 
+def test_undo_does_not_wait_for_the_hold_of_the_release_that_it_replaces(project_hosts, tmp_path):
+    order = {"update_config": {"order": "stop-first"}}
+    site = HeldSite(project_hosts, tmp_path, deploy=order, healthcheck={"test": "true"})
+    site.write_release(LISTENS="", HEALTH="bad")
+    with pytest.raises(OverweaveError, match="api is unhealthy"):
+        site.run("up --watch-for=0")
+    # The hold still stands when the former version starts.
+    assert site.take_moments()[-1] == HELD[-1]
+
+
 def test_nobody_waits_for_a_stop_or_for_a_service_without_a_port(project_hosts, tmp_path):
     site, session = HeldSite(project_hosts, tmp_path), open_session(project_hosts)
     stages = plan_stop(session, "shop", survey_project(session, "shop"), ["api"])

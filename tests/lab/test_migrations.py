@@ -67,12 +67,13 @@ def shop(tmp_path_factory):
 
 
 def test_migration_outlasts_its_health_check_and_a_dead_release_is_undone(shop):
-    shop.release(2, rows=28).ok()
-    assert (shop.count_tables(2), shop.list_versions()) == (28, ["2"])
+    shop.release(1).ok()
     for version in ("dead", "crashing"):
         failed = shop.release(version)
         assert (failed.status, "shop is back at release" in failed.said) == (5, True), failed
-        assert shop.list_versions() == ["2"]
+        assert shop.list_versions() == ["1"]
+    shop.release(2, rows=28).ok()
+    assert (shop.count_tables(2), shop.list_versions()) == (28, ["2"])
 
 
 @pytest.mark.parametrize(("version", "has_port"), [(3, True), (4, False)], ids=["stop-first", "start-first"])

@@ -213,13 +213,16 @@ class Holding:
         states: Collection[str],
         seconds: float = HOLD_SECONDS,
         between: Callable[[Sequence[Hold]], None] = lambda holds: None,
+        replaced: Collection[tuple[str, str]] = (),
     ) -> None:
         """Wait while a service that has been started again is in one of some states, for at most so many
-        seconds. ``between`` gets those holds after each look."""
+        seconds. ``between`` gets those holds after each look. A service that is about to be ``replaced`` on a
+        host, as in an undo, is not waited for."""
         began = time.monotonic()
 
         def list_started() -> list[Hold]:
-            return [hold for hold in self._ledger.standing[:] if not hold.is_stopping]
+            started = (hold for hold in self._ledger.standing[:] if not hold.is_stopping)
+            return [hold for hold in started if not any((hold.service, at) in replaced for at in hold.hosts)]
 
         for hold in list_started():
             hold.next_look = 0

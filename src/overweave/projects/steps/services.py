@@ -79,7 +79,7 @@ class ServiceStep(ProjectStep):
         """Yield the function that holds the callers of some services, for a block that stops them. Those that
         earlier steps have started may be needed for their open requests, and get their time first."""
         holding = Holding(context, self.project)
-        holding.await_holds(BOOTING)
+        holding.await_holds(BOOTING, replaced={(name, self.host) for name in self.services})
         with holding.hold_during(self.host, self.holds) as begin_holds:
             yield begin_holds
 
