@@ -89,7 +89,6 @@ def await_services(
             sighting = await_container(project, entry["Id"], service, expectation, seconds)
         except Failure as e:
             if isinstance(e, StillAtWork):
-                e.spare_container(project)
                 project.save_record()
             if not expectation.is_optional:
                 raise
@@ -162,7 +161,9 @@ def await_container(
             log = read_log(container, early.check)
             if is_at_work:
                 message = f"service {service} is still at work{late}, and does not listen yet"
-                raise StillAtWork(service, container_id, message, log, AT_WORK_HINT)
+                if last := project.record["started"].get(service):
+                    last["at_work"] = container_id
+                raise StillAtWork(message, log, AT_WORK_HINT)
             raise Failure(f"service {service} {problem.text}{late}", log, problem.hint)
         if is_new and container["State"]["Status"] == "restarting":
             last_line = read_last_words(container, 1).splitlines()[:1]

@@ -8,7 +8,6 @@ import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from overweave.agent.project.base.frames import Failure
-from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.containers.ports import has_outward_connection, list_served_ports
 
 if TYPE_CHECKING:
@@ -22,15 +21,8 @@ IDLE_TICKS = 1
 
 
 class StillAtWork(Failure):
-    """The time for a ``container`` of a ``service`` is up, and a stop might leave its data half changed."""
-
-    def __init__(self, service: str, container: str, *arguments: str) -> None:
-        super().__init__(*arguments)
-        self.service, self.container = service, container
-
-    def spare_container(self, project: HostProject) -> None:
-        """Note in the record, without saving it, that no way back may stop the container."""
-        project.record["started"][self.service]["at_work"] = self.container
+    """The time for a container is up, and a stop might leave its data half changed. The record has it as
+    `StartOutcome.at_work`, once the request has saved that."""
 
 
 class Effort(NamedTuple):

@@ -270,9 +270,8 @@ def _start_successors(
                     rollout.watches[key] = Watch(project, seen, later, seconds)
         except Failure as e:
             if isinstance(e, StillAtWork):
-                e.spare_container(project)
-                project.record["journal"][e.service].append(e.container)
-                rollout.new.remove(e.container)
+                project.record["journal"][rollout.service].append(key)
+                rollout.new.remove(key)
             if not rollout.expectation.is_optional:
                 raise
             failed.append(rollout.service)
