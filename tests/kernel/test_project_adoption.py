@@ -130,7 +130,7 @@ def test_way_back_has_the_mac_address_although_the_engine_shows_none_in_the_sett
     (folder / "config.v2.json").write_text(web.format_state_file(was_stopped=False))
     shop.type("up --drop-settings --force-recreate")
     assert [endpoint.mac for endpoint in shop.find(shop.b, "web").endpoints.values()] == [""]
-    shop.type("rollback")
+    shop.type("rollback --former-secrets")
     assert [endpoint.mac for endpoint in shop.find(shop.b, "web").endpoints.values()] == ["02:42:ac:11:65:43"]
 
 
@@ -227,7 +227,7 @@ def test_rollback_brings_back_what_ran_although_its_folder_was_edited_and_a_shel
     session = tool.open_session(shop.hosts)
     assert find_unusable_releases(session, "shop", survey_project(session, "shop")) == {}
 
-    assert not shop.type("rollback --to 1").planned.projects[0].variables
+    assert not shop.type("rollback --to 1 --former-secrets").planned.projects[0].variables
     assert shop.describe() == before
     assert shop.b.read_files(f"{THERE}/conf") == {f"{THERE}/conf/site": "old"}
     assert shop.list_databases() == {"b": ["row"]}
@@ -271,7 +271,7 @@ def test_adoption_that_is_cut_off_at_any_step_keeps_one_release_of_what_ran(proj
         if shop.describe()["web"] == before["web"]:
             assert "web loses the port" in shop.refuse()
         shop.type("up --drop-settings")
-        shop.type("rollback")
+        shop.type("rollback --former-secrets")
         assert (shop.describe(), shop.read_history()["current"]) == (before, 1), steps[index]
     assert index > 5
 
@@ -289,7 +289,7 @@ def test_service_that_only_the_host_has_comes_back_with_a_rollback(shop):
     before = shop.describe()
     shop.type("up --drop-settings --remove-orphans")
     assert "backup" not in shop.describe()
-    shop.type("rollback")
+    shop.type("rollback --former-secrets")
     assert shop.describe() == before
 
 
@@ -299,7 +299,7 @@ def test_service_that_is_adopted_later_belongs_to_the_earlier_releases(shop):
     shop.type("up --drop-settings db")
     assert "web loses the port" in shop.refuse()
     shop.type("up --drop-settings")
-    shop.type("rollback --to 1")
+    shop.type("rollback --to 1 --former-secrets")
     assert shop.describe() == before
 
 
