@@ -42,9 +42,12 @@ class WorkMeter:
 
     def look(self, container: Any) -> None:
         """Measure an inspected container, if that is due."""
-        if (now := time.monotonic()) < self._looked + LOOK_SECONDS or not _is_preparing(container):
+        if (now := time.monotonic()) < self._looked + LOOK_SECONDS:
             return
-        before, self._effort, self._looked = self._effort, measure_effort(container), now
+        self._looked = now
+        if not _is_preparing(container):
+            return
+        before, self._effort = self._effort, measure_effort(container)
         has_moved = before and (
             self._effort.volume != before.volume or abs(self._effort.ticks - before.ticks) > IDLE_TICKS
         )
