@@ -37,9 +37,13 @@ def _judge_guard(host: HostFacts, name_by_address: Mapping[str, str]) -> Finding
     if not host.guard.files:
         is_deployed = host.before or host.network_agent
         return warn("it has no guard") if is_deployed and not host.tunnel.closed else None
-    if dropped := sorted(name_by_address[a] for a in name_by_address.keys() - host.guard.members.addresses):
+    unlisted = name_by_address.keys() - host.guard.members.addresses
+    if dropped := sorted(name_by_address[address] for address in unlisted - host.guard.senders):
         seen, matters = f"its guard does not admit {abbreviate_names(dropped)}", "it drops their packets"
         return error(CHECK, seen, matters=matters, fix=FIX, host=host.name).about(dropped)
+    if unlisted:
+        names = abbreviate_names(sorted(name_by_address[address] for address in unlisted))
+        return warn(f"its guard admits {names} only as the swarm's node", matters="that may end with a boot")
     lacks = [text for part, text in PARTS.items() if part in host.guard.lacks]
     # The tunnel's own check reports the layers that both parts share.
     return warn(f"its guard lacks {', '.join(lacks)}") if lacks and not host.tunnel.unguarded else None

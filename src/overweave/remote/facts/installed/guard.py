@@ -27,6 +27,7 @@ _LIST_FAULTS_SCRIPT = """\
 sh "$1" faults 2> /dev/null
 systemctl --quiet is-active overweave-guard || echo watcher
 [ -e "$2" ] || echo boot
+for sender in $(cat /run/overweave-guard/senders 2> /dev/null); do echo "@$sender"; done
 """
 
 
@@ -62,11 +63,13 @@ class GuardFacts:
     - ``files``: the text of each of `FILES` that exists, by path.
     - ``lacks``: its missing parts, as in `TunnelFacts.unguarded`, without those that the host can't have.
     - ``is_open``: whether the host can have no layer that closes all its ports.
+    - ``senders``: whom it admits right now. That includes the swarm's nodes which its files lack.
     """
 
     files: Mapping[str, str] = field(default_factory=dict)
     lacks: tuple[str, ...] = ()
     is_open: bool = False
+    senders: frozenset[str] = frozenset()
 
     @property
     def members(self) -> Members:
@@ -77,5 +80,6 @@ class GuardFacts:
 def question(faults: CommandResult, *files: CommandResult) -> GuardFacts:
     """Read whom a host's guard admits, and whether it is whole."""
     words = faults.stdout.split()
-    lacks = tuple(word for word in words if word != OPEN)
-    return GuardFacts(collect_existing_files(FILES, files), lacks, OPEN in words)
+    lacks = tuple(word for word in words if word != OPEN and not word.startswith("@"))
+    senders = frozenset(filter(None, (normalize_ip(word[1:]) for word in words if word.startswith("@"))))
+    return GuardFacts(collect_existing_files(FILES, files), lacks, OPEN in words, senders)
