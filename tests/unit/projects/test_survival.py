@@ -3,7 +3,7 @@
 import pytest
 from tests.unit.projects.test_redundancy import ETCD, SICK, make_states
 
-from overweave.agent.model.homeless import CUT_OFF, GONE, SILENT
+from overweave.agent.model.homeless import CUT_OFF, GONE, MISROUTED, SILENT
 from overweave.projects.check.redundancy import find_homeless_services
 from overweave.projects.check.survival import judge_survival
 
@@ -50,6 +50,8 @@ def test_service_runs_nowhere_once_all_its_hosts_are_absent_unless_it_is_held_or
     (found,) = find_homeless_services("shop", states, absences := {"b": SILENT, "c": CUT_OFF})
     assert found.seen.endswith("runs nowhere: b does not answer, c is cut off from the other hosts")
     assert "power it off; then `overweave up -p shop --skip-unreachable --place web=a`" in found.fix
+    (found,) = find_homeless_services("shop", states, {"b": SILENT, "c": MISROUTED})
+    assert found.fix == "it needs no other host: the fix for c in this report brings it back"
     (found,) = find_homeless_services("shop", states, dict.fromkeys("bc", GONE))
     assert "`overweave up -p shop --place web=a --start-empty web`" in found.fix
     for fields in ({"held": ["web"]}, {"held": [], "jobs": ["web"]}, {"jobs": [], "is_down": True}):

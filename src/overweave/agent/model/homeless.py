@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
 
 GONE, SILENT, CUT_OFF = "has left the fleet", "does not answer", "is cut off from the other hosts"
+MISROUTED = f"{CUT_OFF} by its settings"
 """How a host can be absent."""
 
 
@@ -51,6 +52,8 @@ def advise_on_homeless(
             f"if it had data, add its host again; `{up} {afresh}` starts it afresh, without anything that "
             "it has written"
         )
+    if misrouted := [host for host in placed[service] if absences[host] == MISROUTED]:
+        return f"it needs no other host: the fix for {misrouted[0]} in this report brings it back"
     lost = ", ".join(placed[service])
     first = f"bring {lost} back, or else {'power it off; then ' * (CUT_OFF in kinds)}"
     if not keeps_data(placement, service):

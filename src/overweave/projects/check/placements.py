@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from .survival import Survival
 
 HAS_RECORDS = query("test", "-d", STATE_FOLDER)
+PATH_CHECKS = ("addresses.", "route.", "firewall.")
+"""An error of one of these names what cuts a host off, and how to mend that."""
 
 
 def check_placements(
@@ -88,7 +90,9 @@ def add_cut_off_losses(session: Session, verdict: CheckVerdict) -> CheckVerdict:
         return verdict
     from .services import judge_losses_without
 
-    losses = drop_accepted(session, [*judge_losses_without(session, cut_off)])
+    errors = (finding for finding in verdict.findings if finding.severity is Severity.ERROR)
+    mendable = {finding.host for finding in errors if finding.check.startswith(PATH_CHECKS)}
+    losses = drop_accepted(session, [*judge_losses_without(session, cut_off, mendable)])
     others = (f for f in verdict.findings if f.host or f.check not in (REDUNDANCY, NOT_RUNNING))
     return replace(verdict, findings=tuple(sorted((*others, *losses), key=rank_finding)))
 

@@ -9,7 +9,7 @@ from shlex import quote
 
 from overweave.agent.model.compose_insides import name_first_replica
 from overweave.agent.model.health import judge_disks, judge_project, list_unfinished
-from overweave.agent.model.homeless import CUT_OFF, GONE, SILENT
+from overweave.agent.model.homeless import CUT_OFF, GONE, MISROUTED, SILENT
 from overweave.agent.model.host_health import HELD, NOT_RUNNING, UNFINISHED, UNPINNED, Ailment
 from overweave.agent.model.placement import Placement
 from overweave.agent.model.record_format import advise_on_damage, describe_damage
@@ -122,16 +122,19 @@ def _judge_records(session: Session, name: str, states: States, ignored: Ignored
     yield from find_homeless_services(name, states, _drop_living(session, absences))
 
 
-def judge_losses_without(session: Session, cut_off: Collection[str]) -> Iterator[Finding]:
+def judge_losses_without(
+    session: Session, cut_off: Collection[str], mendable: Collection[str] = ()
+) -> Iterator[Finding]:
     """Yield the warnings of lost redundancy, and the errors for what runs nowhere, given the hosts that are
-    ``cut_off`` from the others."""
+    ``cut_off`` from the others. Another error has the cause and the fix for the ``mendable`` ones."""
     for name, states in survey_fleet(session, with_health=True)[0].items():
         absences = _find_absences(session, states)
         yield from warn_of_lost_redundancy(name, states, absences, cut_off)
         # A project that is all on a cut-off host may well serve its visitors.
         placed = find_placement(states)["services"].values()
         is_split = any(host not in cut_off for hosts in placed for host in hosts)
-        lost = _drop_living(session, absences) | dict.fromkeys(cut_off if is_split else (), CUT_OFF)
+        cuts = {host: MISROUTED if host in mendable else CUT_OFF for host in cut_off if is_split}
+        lost = _drop_living(session, absences) | cuts
         yield from find_homeless_services(name, states, lost)
 
 
