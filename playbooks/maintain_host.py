@@ -3,8 +3,8 @@ Patch and reboot hosts, one after the other, while their services run elsewhere.
 
 When: hosts that run services of `up` need updates or a reboot.
 
-What it does: the runbook checks the fleet. For each host, it then runs `drain`, the command of `--run` as
-root, and a reboot. Once the fleet is healthy again, `drain --undo` brings the services back. [The
+What it does: the runbook checks the fleet, and asks. For each host, it then runs `drain`, the command of
+`--run` as root, and a reboot. Once the fleet is healthy again, `drain --undo` brings the services back. [The
 guide](patch.md) says which services move. A member of a cluster is stopped before the reboot and started
 after it, and a host with a sick one goes first.
 
@@ -60,11 +60,14 @@ def maintain_host(
     # A resumed run must keep its order, or it would leave hosts out.
     names = runbook.order_hosts(c, named, inventory) if named[1:] and not from_step else named
     recoveries = {}
+    # The first step asks for all commands and reboots. A drain still shows its plan, and asks.
+    is_confirmed = yes or from_step in ("", "check")
 
     def check() -> None:
         runbook.check(c, inventory=inventory)
         if names[1:]:
             runbook.require_undrained(c, names, inventory)
+        runbook.confirm_maintenance(names, run, yes=yes)
 
     def choose_target(name: str) -> str:
         # The host that takes the others' services has its turn, too.
@@ -115,7 +118,7 @@ def maintain_host(
     def reboot(name: str) -> None:
         with spell_out_remedies(name, ["--undo"], "that also ends the drain, and brings all services back"):
             require_way_back(name, has_drained=True)
-        recoveries[name] = runbook.reboot_host(c, name, inventory, yes=yes, risk_quorum=risk_quorum)
+        recoveries[name] = runbook.reboot_host(c, name, inventory, yes=is_confirmed, risk_quorum=risk_quorum)
 
     def undo(name: str) -> None:
         runbook.await_health(c, inventory, recoveries.get(name, ()))
@@ -129,7 +132,9 @@ def maintain_host(
         preview = partial(drain, name, dry_run=True)
         yield runbook.Step(f"drain{suffix}", f"move the services off {name}", partial(drain, name), preview)
         if run:
-            patch = partial(runbook.patch_host, c, name, run, inventory, yes=yes, risk_quorum=risk_quorum)
+            patch = partial(
+                runbook.patch_host, c, name, run, inventory, yes=is_confirmed, risk_quorum=risk_quorum
+            )
             yield runbook.Step(f"patch{suffix}", f"run the command on {name}", patch)
         yield runbook.Step(f"reboot{suffix}", f"reboot {name}", partial(reboot, name))
         yield runbook.Step(f"return{suffix}", "bring the services back, and check them", partial(undo, name))

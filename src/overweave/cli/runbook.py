@@ -71,6 +71,7 @@ if TYPE_CHECKING:
     from .execution.host_work import is_host_up, reboot_host, require_backup
     from .execution.maintenance import (
         await_health,
+        confirm_maintenance,
         list_hosts,
         order_hosts,
         patch_host,
@@ -93,6 +94,7 @@ _HELPERS = {
     "execution.host_work": ("is_host_up", "reboot_host", "require_backup"),
     "execution.maintenance": (
         "await_health",
+        "confirm_maintenance",
         "list_hosts",
         "order_hosts",
         "patch_host",

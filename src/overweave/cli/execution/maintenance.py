@@ -14,7 +14,7 @@ from overweave.checks.check.run import run_check
 from overweave.cli.commands.check import check
 from overweave.core.errors import FleetError, Interrupted, OverweaveError, Refused
 from overweave.core.protocols import Wait
-from overweave.core.wording import split_comma_list
+from overweave.core.wording import join_first_items, split_comma_list
 from overweave.operations.maintenance import PatchHost, RecoverServices, Recovery
 from overweave.projects.change.answers import find_host_name
 from overweave.projects.check.placements import check_placements
@@ -26,6 +26,7 @@ from .operations import perform_operation, summarize_proposal
 from .options import CHECKING_NETWORK, HOSTS, make_runbook_options
 from .progress import Progress
 from .runner import find_fleet_host, start_run
+from .session import confirm
 
 ALL_HOSTS = "all"
 HEALTH_SECONDS = 180
@@ -81,6 +82,13 @@ def require_undrained(c: FleetContext, hosts: Collection[str], inventory: str | 
                 host=host,
                 hint=f"leave it out, or go on with `--from-step {quote(f'drain:{host}')}`",
             )
+
+
+def confirm_maintenance(hosts: Sequence[str], command: str, *, yes: bool) -> None:
+    """Ask once for all hosts, before the first is drained. Raises `UsageError` if the user declines."""
+    patch = f", runs `{command}` there as root," if command else ""
+    whom = f"each of {join_first_items(hosts, 10)} in turn" if hosts[1:] else hosts[0]
+    confirm(f"This drains {whom}{patch} and reboots it, with the containers that stay there.", yes=yes)
 
 
 def patch_host(
