@@ -108,6 +108,8 @@ def test_logs_include_the_project_whose_change_has_broken_the_site():
     visit = BROKEN._replace(project="edge")
     assert list_logged(visit, ["app"]) == []
     assert list_logged(visit, ["app"], projects={"shop": make_states(visit.site)}) == ["app"]
+    undone = make_states(visit.site._replace(release=2), releases=(1, 2))
+    assert list_logged(visit, ["app"], projects={"shop": undone}) == []
 
 
 def test_log_lines_stay_text_and_have_one_visit():

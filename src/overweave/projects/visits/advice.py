@@ -42,6 +42,10 @@ class Suspect(NamedTuple):
     def service(self) -> tuple[str, str]:
         return self.container.project, self.container.service
 
+    def name_beside(self, project: str) -> str:
+        """Return the name of its service in a finding on some project."""
+        return self.container.service if project == self.container.project else "/".join(self.service)
+
 
 def list_suspects(trouble: Trouble, projects: Mapping[str, States]) -> list[Suspect]:
     """Return a container of the service behind a visit, and of each that it may call: those that start before
@@ -51,12 +55,20 @@ def list_suspects(trouble: Trouble, projects: Mapping[str, States]) -> list[Susp
     index = order.index(visit.service) if visit.service in order else len(order)
     services = [(visit.project, name) for name in (visit.service, *order[:index][::-1], *order[index + 1 :])]
     for project, states in projects.items():
-        if project != visit.project and any(map(visit.site.is_same, list_remembered(states))):
+        if project != visit.project and _has_changed_since(states, visit):
             services += ((project, name) for name in _list_servers(states))
     if (visit.proxy and visit.service) or visit.answer.problem.startswith(("refuses", "fails in TLS")):
         del services[1:]
     found = (next(_iter_containers(projects.get(p, {}), name, trouble), None) for p, name in services)
     return [suspect for suspect in found if suspect]
+
+
+def _has_changed_since(states: States, visit: Visit) -> bool:
+    """Return whether a project's change has begun while a site answered, and was not undone."""
+    sites = [*filter(visit.site.is_same, list_remembered(states))]
+    return any(
+        find_history(states)["unfinished"] or s.release != find_history(states)["current"] for s in sites
+    )
 
 
 def _list_servers(states: States) -> list[str]:

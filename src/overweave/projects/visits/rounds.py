@@ -258,8 +258,11 @@ class SiteCheck:
             wanted, lambda h: remote.call(session, h, read_logs, wanted[h], READ_LINES, ages)
         ).values
         return [
-            {s.container.service: read.get(s.host, {}).get(s.container.id, "") for s in suspects}
-            for suspects in picked
+            {
+                s.name_beside(trouble.visit.project): read.get(s.host, {}).get(s.container.id, "")
+                for s in suspects
+            }
+            for trouble, suspects in zip(troubles, picked, strict=True)
         ]
 
     def _find_unmade_visits(self) -> Iterator[Finding]:
