@@ -40,6 +40,7 @@ from overweave.remote.steps import (
     RunContainer,
     Step,
 )
+from overweave.remote.steps.base import MeshStep
 from overweave.remote.steps.endpoints import DetachContainer, ReattachContainer
 from overweave.remote.steps.moved_containers import StartMovedContainers
 
@@ -236,11 +237,15 @@ def _make_row(steps: Sequence[Step], *, names_project: bool) -> _Row:
     columns = zip(*(f"{prefix}{step}".split() for step in steps), strict=False)
     return _Row(
         type(first),
-        frozenset(step.host for step in steps),
+        frozenset(host for step in steps for host in _list_hosts(step)),
         tuple((_elide_difference(column),) for column in columns),
         _explain(first),
         any(map(_is_disturbing, steps)),
     )
+
+
+def _list_hosts(step: Step) -> Sequence[str]:
+    return step.hosts if isinstance(step, MeshStep) else [step.host]
 
 
 def _elide_difference(words: Sequence[str]) -> str:

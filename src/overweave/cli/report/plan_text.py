@@ -16,6 +16,7 @@ from overweave.core.model import IDLE_PREFIXES
 from overweave.core.wording import format_count, join_first_items
 from overweave.network.engines.restarts import describe_deleted
 from overweave.remote.steps import Plan, Step, WriteFile
+from overweave.remote.steps.base import MeshStep
 from overweave.remote.steps.endpoints import DetachContainer
 from overweave.remote.steps.packages import list_docker_install_hosts
 
@@ -155,7 +156,10 @@ def _render_steps_by_host(result: Plan, host_order: Sequence[str]) -> Iterator[T
         len(steps), f"steps, {destructive_count} of them destructive, on {format_host_names(hidden)}"
     )
     if "" in by_host:
-        yield Text("all hosts", style="bold")
+        meshes = [step for step in by_host[""] if isinstance(step, MeshStep)]
+        involved = {host for step in meshes for host in step.hosts}
+        is_partial = involved and len(meshes) == len(by_host[""]) and involved < {*host_order}
+        yield Text(format_host_names(sorted(involved)) if is_partial else "all hosts", style="bold")
         yield from _render_steps(by_host[""])
 
 
