@@ -1,5 +1,6 @@
 """When a site's failure ends a release."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -57,6 +58,21 @@ def test_only_a_steady_500_of_a_started_release_ends_it_early(status_at, started
     visits, clock = make_visits(status_at, started_at=started_at)
     assert bool(visits.find_breakage(lambda: None)) == is_broken
     assert seconds <= clock.now <= seconds + 3
+
+
+@pytest.mark.parametrize(("started_at", "is_broken", "seconds"), [(0, False, 180), (1000, True, 600)])
+def test_lasting_503_of_a_release_that_is_up_may_be_a_maintenance_page(started_at, is_broken, seconds):
+    visits, clock = make_visits(lambda now: 503, started_at=started_at)
+    assert bool(visits.find_breakage(lambda: None)) == is_broken
+    assert seconds <= clock.now <= seconds + 3
+
+
+@pytest.mark.parametrize(("released", "is_broken"), [("shop", True), ("blog", False)])
+def test_neighbour_whose_own_container_has_stopped_fails_no_release(released, is_broken):
+    visits, _ = make_visits(lambda now: 500)
+    visits.check.started = [(released, "app")]
+    visits = replace(visits, survey_servers=lambda: Servers(has_failing_neighbour=True))
+    assert bool(visits.find_breakage(lambda: None)) == is_broken
 
 
 MOVE = PortMove("app", 3000, 3001, "PORT")

@@ -17,6 +17,8 @@ REFUSED, UNREACHABLE = "refuses the connection", "can't be reached"
 BEFORE_SWITCH, AFTER_SWITCH = "before the switch", "after the switch"
 STEADY_STATUS = 500
 """Only an application that has started gives this answer. Any other failure may be that of a slow start."""
+DECLINING_STATUS = 503
+"""That of a slow start, and also of a maintenance page."""
 WRONG_NAME_STATUSES = (400, 421)
 LIMIT_STATUSES = (429, 503)
 """Those of a limit on the rate of requests. 503 is nginx's."""

@@ -10,6 +10,7 @@ from overweave.agent.project.containers.port_settings import PortMove
 from overweave.agent.project.visits.starting import FINISHED, LISTENED, NEW, Starts, survey_starts
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
+from overweave.core.grouping import group_by_key
 from overweave.fleet.session import Session
 from overweave.projects.check.visits_around import VisitsAround
 from overweave.projects.planning.model import ProjectPlan
@@ -22,7 +23,7 @@ from overweave.remote.steps import Plan, Stage, Step
 from overweave.remote.steps.context import StepContext
 
 from .held_releases import require_held_services
-from .visits import count_replicas, list_neighbours, list_servers, prepare_site_check
+from .visits import count_replicas, list_dependants, list_neighbours, list_servers, prepare_site_check
 
 
 @frozen
@@ -166,7 +167,7 @@ class _VisitPlanner:
             check.order | {"replicas": count_replicas(projects)},
             choose_wait(self.visits.timeout),
         )
-        neighbours = {name for project in projects for name in list_neighbours(project)}
+        neighbours = {name for project in projects for name in list_dependants(project, self.visits.before)}
         return ReleaseVisits(
             check, neighbours, partial(_survey_servers, self.session, [*self.projects.values()])
         )
@@ -189,7 +190,29 @@ def _survey_servers(session: Session, projects: Sequence[ProjectPlan]) -> Server
     return Servers(
         bool(outcome.errors) or any(starts["is_starting"] for _, starts in answers),
         [(project, PortMove(*row)) for project, starts in answers for row in starts["moves"]],
+        _has_failing_neighbour(session, projects),
     )
+
+
+def _has_failing_neighbour(session: Session, projects: Sequence[ProjectPlan]) -> bool:
+    """Return whether a container of another project, on the networks of a change, has stopped since that
+    began. That explains the failure of a neighbour's site as well as the change does."""
+    own = {project.name for project in projects}
+    surveys = ((host, state.addresses) for project in projects for host, state in project.states.items())
+    before = group_by_key(
+        (host, endpoint["container"])
+        for host, survey in surveys
+        for network in survey["networks"].values()
+        for endpoint in network["endpoints"]
+        if endpoint["project"] and endpoint["project"] not in own and endpoint["state"] == "running"
+    )
+    if not before:
+        return False
+    projects_now = survey_fleet(session)[0].values()
+    running = {
+        c.id for states in projects_now for state in states.values() for c in state.containers if c.is_running
+    }
+    return any(key not in running for host in before.keys() & session.fleet.names for key in before[host])
 
 
 def _find_habit(project: ProjectPlan, name: str) -> str:

@@ -15,7 +15,7 @@ from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.steps.records import RecordPlacement
 from overweave.projects.survey.facts import States, find_placement
 from overweave.projects.survey.remote import RemoteProject
-from overweave.projects.visits.memory import list_passing, remember_after, remember_before
+from overweave.projects.visits.memory import Visits, list_passing, remember_after, remember_before
 from overweave.projects.visits.rounds import (
     SiteCheck,
 )
@@ -82,6 +82,23 @@ def list_neighbours(project: ProjectPlan) -> set[str]:
     """Return a project, and those with a container on one of its networks. Their sites may depend on it."""
     networks = (found for state in project.states.values() for found in state.addresses["networks"].values())
     return {project.name, *(e["project"] for found in networks for e in found["endpoints"] if e["project"])}
+
+
+def list_dependants(project: ProjectPlan, before: Visits) -> set[str]:
+    """Return a project, and those neighbours whose sites its release may break: the ones with a proxy, and
+    the ones that reach a released proxy or backend. A server with a site of its own shows its faults
+    there."""
+    sites = {visit.service for own in before.values() for visit in own if visit.project == project.name}
+    networks = (pair for state in project.states.values() for pair in state.addresses["networks"].items())
+    attached = [(name, e) for name, found in networks for e in found["endpoints"] if e["project"]]
+    servers = list_servers(project)
+    needed = {
+        network
+        for network, e in attached
+        if e["project"] == project.name and e["service"] in servers
+        if e["proxy"] or e["reads_routes"] or e["service"] not in sites
+    }
+    return {project.name, *(e["project"] for name, e in attached if name in needed or e["proxy"])}
 
 
 def count_replicas(projects: Sequence[ProjectPlan]) -> dict[str, int]:

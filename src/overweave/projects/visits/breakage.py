@@ -8,7 +8,14 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from overweave.agent.model.visits import BEFORE_SWITCH, STEADY_STATUS, Site, StandbyVerdict, Visit
+from overweave.agent.model.visits import (
+    BEFORE_SWITCH,
+    DECLINING_STATUS,
+    STEADY_STATUS,
+    Site,
+    StandbyVerdict,
+    Visit,
+)
 from overweave.agent.project.containers.port_settings import PortMove
 from overweave.core.errors import Interrupted
 from overweave.core.parallel import start_in_background
@@ -21,6 +28,9 @@ from .rounds import SiteCheck
 
 STEADY_SECONDS = 10.0
 """A failure that no slow start explains ends a release after so long."""
+MEANT_SECONDS = 180.0
+"""After so long, the 503 of a release whose servers are all up counts as a maintenance page, which must
+stay."""
 CLOSED_STATUS = 502
 """That of a proxy which calls a closed port."""
 ROUTE_SECONDS = 2.0
@@ -43,10 +53,12 @@ class Breakage:
 
 
 class Servers(NamedTuple):
-    """Whether some server of a release ``is_starting``, and the ``moves`` of each project's ports."""
+    """Whether some server of a release ``is_starting``, and the ``moves`` of each project's ports. It
+    ``has_failing_neighbour`` if a container of another project has stopped since it began."""
 
     is_starting: bool = False
     moves: Sequence[tuple[str, PortMove]] = ()
+    has_failing_neighbour: bool = False
 
 
 @dataclass(frozen=True)
@@ -67,9 +79,11 @@ class ReleaseVisits:
         check.visit_all()
         while worse := self._list_worse():
             servers = self.survey_servers()
+            now = clock.monotonic()
+            if not (worse := [t for t in worse if self._may_be_ours(t.visit, servers, now - began)]):
+                break
             steady = [trouble for trouble in worse if self._is_beyond_start(trouble.visit, servers)]
             since = {trouble.visit.site: since.get(trouble.visit.site, looked) for trouble in steady}
-            now = clock.monotonic()
             lasting = [trouble for trouble in steady if now - since[trouble.visit.site] >= STEADY_SECONDS]
             if final := [*lasting, *(trouble for trouble in worse if not trouble.ailment.may_heal)]:
                 seconds = now - since.get(final[0].visit.site, now)
@@ -85,6 +99,16 @@ class ReleaseVisits:
         if looked != began:
             between()
         return None
+
+    def _may_be_ours(self, visit: Visit, servers: Servers, waited: float) -> bool:
+        """Return whether a failed visit can still be a reason for an undo. The verdict reports the others."""
+        started = self.check.started
+        if servers.has_failing_neighbour and all(visit.project != project for project, _ in started):
+            return False
+        is_from_release = not visit.proxy or (visit.project, visit.service) in started
+        is_up = is_from_release and not (servers.is_starting or servers.moves)
+        may_be_meant = is_up and visit.answer.status == DECLINING_STATUS and not visit.is_listed
+        return not may_be_meant or waited < min(MEANT_SECONDS, self.check.seconds)
 
     def _is_beyond_start(self, visit: Visit, servers: Servers) -> bool:
         """Return whether a visit fails in a way that no slow start explains."""
