@@ -4,15 +4,16 @@ import contextlib
 import select
 import socket
 import subprocess
+import threading
 
 import pytest
 from tests.kernel.project_fleet.sandbox import LOCAL_ROUTES, Sandbox
 
-from overweave.agent.linux.holds import hold_calls, hold_published, read_holds
+from overweave.agent.linux.holds import has_overflowed, hold_calls, hold_published, read_holds
 from overweave.agent.linux.translations import write_translations
 from overweave.agent.model.addresses import Target
-from overweave.agent.model.holds import LEASE_SECONDS, HeldPort
-from overweave.agent.project.holds import quiet
+from overweave.agent.model.holds import LEASE_SECONDS, MAX_WAITING_CALLS, HeldPort
+from overweave.agent.project.holds import quiet, stalls
 
 pytestmark = pytest.mark.kernel
 FAMILIES = [("10.0.0.1", "10.0.0.2"), ("fd00::1", "fd00::2")]
@@ -126,3 +127,33 @@ def test_request_is_open_until_it_is_answered_and_its_connection_rests(monkeypat
         assert count_after_a_rest() == 3
         upstream.send(b"!")
         assert count_after_a_rest() == 0
+
+
+@pytest.mark.parametrize("held", ["10.0.0.1", "fd00::1"])
+def test_calls_beyond_the_limit_do_not_wait(sockets, held):
+    hold_calls("shop", [HeldPort(held, 80, 30)])
+    waiting = [call(sockets, held) for _ in range(MAX_WAITING_CALLS)]
+    hold_calls("shop", [HeldPort(held, 80, 30)])
+    assert not has_overflowed("shop")
+    assert (is_connected(call(sockets, held)), has_overflowed("shop")) == (True, True)
+    # They keep their places when they repeat their packets.
+    assert not select.select([], waiting, [], 1.5)[1]
+
+
+def test_caller_is_stalled_once_it_waits_and_leaves_a_request_unread(sockets, monkeypatch):
+    monkeypatch.setattr(stalls, "STALL_SECONDS", 0.1)
+    container = {"State": {"Pid": threading.get_native_id()}}
+
+    def is_stalled():
+        select.select([], [], [], 0.2)
+        return stalls.is_stalled(container, [80])
+
+    is_connected(visitor := call(sockets, "10.0.0.2", 22))
+    visitor.send(b"GET /")
+    assert not is_stalled()
+    hold_calls("shop", [HeldPort("10.0.0.1", 80, 30)])
+    call(sockets, "10.0.0.1")
+    assert is_stalled()
+    # A proxy reads only the head of an upload until its server answers.
+    sockets.enter_context(sockets.servers[22].accept()[0]).recv(2)
+    assert not is_stalled()

@@ -246,12 +246,16 @@ def test_failed_adoption_returns_and_leaves_the_database_that_it_has_kept(shop):
     assert not tool.list_findings(tool.open_session(shop.hosts))
 
 
-@pytest.mark.parametrize(("image", "goes_back"), [("db-volume", True), ("db-volume:2", False)])
-def test_failed_adoption_takes_a_changed_database_back_only_if_it_has_kept_its_image(shop, image, goes_back):
+@pytest.mark.parametrize(
+    ("image", "goes_back"), [("db-volume", True), ("db-volume", False), ("db-volume:2", False)]
+)
+def test_failed_adoption_takes_a_database_with_other_code_back_only_if_it_is_unchanged(
+    shop, image, goes_back
+):
     before = shop.start_by_hand().describe()
     host = next(host for host in shop.hosts if host.engine.containers)
     shop.write(host, "schema", "old")
-    host.engine.on_start = lambda container: shop.write(host, "schema", "migrated")
+    host.engine.on_start = lambda container: goes_back or shop.write(host, "schema", "migrated")
     shop.write_files(image, CRASH="1")
     with pytest.raises(OverweaveError):
         shop.type("up --drop-settings")

@@ -86,7 +86,7 @@ def test_undo_needs_no_pruned_job_keeps_the_database_upgraded_and_names_the_migr
         "shop is only partly undone: db stays at the new version, because /data/row has been changed on c",
         "api, reader has gone back to release 1",
         "migrate has run, and no migration is undone",
-        "another image of api has run beside db, web, and no migration is undone",
+        "another version of api, reader has run beside db, web, and no migration is undone",
     ]
     assert [*map(shop.list_versions, ("api", "reader", "db"))] == [{"a": 1}, {"a": 1}, {"c": 2}]
     assert "half done" in str(shop.fail("drain c --move-data"))

@@ -4,7 +4,8 @@ import pytest
 from tests.kernel.test_project_watch import CHECK, Site, crash, get_version
 
 from overweave.agent.project.readiness.crash_loops import RECOVERY_SECONDS
-from overweave.agent.project.readiness.waiting import POLL_SECONDS, SETTLE_AFTER_CRASH_SECONDS
+from overweave.agent.project.readiness.problems import SETTLE_AFTER_CRASH_SECONDS
+from overweave.agent.project.readiness.waiting import POLL_SECONDS
 from overweave.core.errors import OverweaveError
 
 pytestmark = pytest.mark.kernel

@@ -15,6 +15,7 @@ from tests.kernel.project_fleet.hold_history import HoldHistory
 from tests.kernel.project_fleet.member_history import MemberHistory
 from tests.kernel.project_fleet.replica_history import ReplicaHistory
 from tests.kernel.project_fleet.team_history import TeamHistory
+from tests.kernel.project_fleet.trouble_history import TroubleHistory
 from tests.lab.test_released import extract_release
 
 from overweave.core.errors import Interrupted
@@ -28,6 +29,7 @@ MEMBER_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "4"))
 REPLICA_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "3"))
 TEAM_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "2"))
 HOLD_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "2"))
+TROUBLE_SEEDS = int(os.environ.get("OVERWEAVE_EXAMPLES", "2"))
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -75,6 +77,14 @@ def test_no_history_leaves_a_hold_for_more_than_a_minute(project_hosts, seed):
     history = run_history(project_hosts, seed, 8, HoldHistory)
     assert not history.broken, "\n".join([*history.log, *history.broken])
     assert history.orphans
+
+
+@pytest.mark.parametrize("seed", range(TROUBLE_SEEDS))
+def test_no_history_with_a_full_disk_or_a_crash_loop_leaves_a_service_down(project_hosts, seed):
+    history = run_history(project_hosts, seed, 3, TroubleHistory)
+    log = "\n".join([*history.log, *history.broken])
+    assert not history.broken, log
+    assert len({*history.troubles}) == 2, log
 
 
 @pytest.mark.parametrize("seed", range(TEAM_SEEDS))

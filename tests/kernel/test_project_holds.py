@@ -194,15 +194,28 @@ def test_hold_is_renewed_while_its_service_starts(project_hosts, tmp_path, monke
     assert (count_renewals(), max(left) <= LEASE_SECONDS, site.take_moments()) == (RENEWALS, True, HELD)
 
 
-def test_many_services_of_one_host_are_held_at_once(project_hosts, tmp_path):
-    site, names, keepers = HeldSite(project_hosts, tmp_path), [f"api{n}" for n in range(10)], set()
-    site.b.engine.on_start = lambda container: keepers.update(list_keepers(site.hosts))
+def test_many_services_of_one_host_are_held_a_few_at_a_time(project_hosts, tmp_path):
+    site, names, keepers = HeldSite(project_hosts, tmp_path), [f"api{n}" for n in range(11)], {}
+    site.b.engine.on_start = lambda new: keepers.update({new.service: len(list_keepers(site.hosts))})
     for version in "12":
         server = {"image": "api", "environment": {"LISTENS": str(PORT), "VERSION": version}}
         services = dict.fromkeys(names, server) | {"proxy": {"image": "proxy"}}
         (site.folder / "compose.yaml").write_text(json.dumps({"services": services}))
         site.run(f"up --watch-for=0 --remove-orphans {' '.join(f'--place={name}=b' for name in names)}")
-    assert (len(keepers), list_keepers(site.hosts)) == (len(names), [])
+    assert (sorted(map(keepers.get, names)), list_keepers(site.hosts)) == ([1, *[5] * 10], [])
+
+
+def test_service_that_needs_a_call_to_become_healthy_gets_it(project_hosts, tmp_path):
+    def judge_health():
+        calls.append(not list_held_ports([site.a]))
+        # The caller and the next check take a moment.
+        return "healthy" if sum(calls) > 3 else "unhealthy"
+
+    site, calls = HeldSite(project_hosts, tmp_path, container_name="api", healthcheck={"test": "false"}), []
+    site.b.engine.on_start = lambda container: setattr(container, "judge_health", judge_health)
+    site.write_release()
+    site.run("up --watch-for=0 --timeout=100000")
+    assert (calls[0], site.get_run("api").container.config["environment"]["VERSION"]) == (False, "2")
 
 
 def test_release_that_answers_500_is_undone_under_its_hold_without_any_site(

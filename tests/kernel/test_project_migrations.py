@@ -1,6 +1,7 @@
 """A new container that is unhealthy and does not listen, with and without a connection to its database."""
 
 import contextlib
+import json
 import socket
 import subprocess
 
@@ -8,6 +9,7 @@ import pytest
 from tests.kernel.project_fleet.checkout import NETWORK
 from tests.kernel.project_fleet.networks import KINDS
 from tests.kernel.project_fleet.sandbox import LOCAL_ROUTES
+from tests.kernel.test_project_data import Shop
 from tests.kernel.test_project_watch import Site, get_version
 
 from overweave.core.errors import OverweaveError
@@ -50,3 +52,36 @@ def test_idle_container_is_undone_before_the_timeout(site):
     with pytest.raises(OverweaveError, match="api is unhealthy") as raised:
         site.type("up --timeout=30")
     assert ("--timeout" in raised.value.headline, site.list_versions()) == (False, "11")
+
+
+@pytest.mark.parametrize("has_end", [False, True])
+def test_container_at_work_outlasts_the_failure_of_another_service(project_hosts, tmp_path, has_end):
+    def release(version, **environments):
+        more = {"healthcheck": {"test": "true"}, "deploy": {"update_config": {"order": "stop-first"}}}
+        services = {
+            name: {"image": name, "environment": {"VERSION": version, **environments.get(name, {})}, **more}
+            for name in ("api", "web")
+        }
+        shop.folder.mkdir(exist_ok=True)
+        (shop.folder / "compose.yaml").write_text(json.dumps({"services": services}))
+        shop.type("up --place=api=b --place=web=b --timeout=30")
+
+    def note_start(container):
+        if not container.service:
+            return
+        starts.append(f"{container.service} {get_version(container)}")
+        if starts[-1] == "api 2":
+            connect_to_database(container, sockets)
+        elif starts[-1] == "web 1" and has_end:
+            shop.find(shop.b, "api").sandbox.listen(80)
+
+    shop, starts = Shop(project_hosts, tmp_path / "shop"), []
+    KINDS["overlay"](NETWORK).add_hosts(project_hosts)
+    release("1")
+    with contextlib.ExitStack() as sockets:
+        sockets.callback(setattr, shop.b.engine, "on_start", lambda container: None)
+        shop.b.engine.on_start = note_start
+        with pytest.raises(OverweaveError, match="web has exited") as raised:
+            release("2", api={"HEALTH": "bad"}, web={"CRASH": "1"})
+    assert starts[2:] == ["web 1", *["api 1"] * has_end]
+    assert ("is back at release 1" if has_end else "api stays at the new version") in raised.value.also[0]

@@ -5,14 +5,21 @@ import json
 from collections import Counter
 
 import pytest
+from tests.kernel.project_fleet import tool
 from tests.kernel.test_project_data import Shop
+from tests.kernel.test_project_undo import Blog
 from tests.large_project import APPLICATION, PLACES, SERVICES, describe_files, require_two_screens
 
 from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.cli.report.change_plan import render_applied_change, render_change_plan
 from overweave.cli.report.projects import render_placements, summarize_placements
+from overweave.cli.report.releases import render_releases
 from overweave.cli.report.terminal import STEPS_VARIABLE, SafeConsole
 from overweave.core.errors import FleetError
+from overweave.operations.down import TakeDown
+from overweave.operations.down_options import Removal
+from overweave.projects.releases.history import find_history
+from overweave.projects.survey.facts import survey_project
 
 pytestmark = pytest.mark.kernel
 
@@ -148,3 +155,34 @@ def test_obstacles_of_20_services_as_vendors_write_them_fit_two_screens(shop):
         3,
         True,
     )
+
+
+def test_plans_and_releases_name_images_moves_and_volumes(project_hosts, tmp_path):
+    def show(*parts):
+        SafeConsole(file=(output := io.StringIO()), width=10_000).print(*parts)
+        return " ".join(output.getvalue().split())
+
+    def preview(command):
+        return show(summarize_placements(blog.type(command, dry_run=True).planned.projects))
+
+    (blog := Blog(project_hosts, tmp_path / "shop")).begin().release(2)
+    assert "web, worker: tag 2 -> 1" in preview("rollback")
+    blog.type("rollback web --keep-settings")
+    for command in ("drain b --move-data", "drain b --undo --move-data"):
+        blog.type(command)
+        assert blog.list_running(lambda container: container.image_id)[0] == blog.b.engine.images["web:1"]
+    assert "web: web:1 -> web:2" in preview("up")
+    blog.type("up")
+    moved = preview("up --place=web=c --move-data")
+    assert ("web moves from b to c" in moved, "updated: web" in moved) == (True, False), moved
+
+    session = tool.open_session(project_hosts)
+    history = find_history(survey_project(session, "shop"))
+    assert "web: web:1 -> web:2" in show(render_releases({"shop": history}, {"shop": {}}))
+    down = TakeDown(
+        lambda: {"shop": survey_project(session, "shop")},
+        ("shop",),
+        Removal(volumes=True, networks=False, files=False, data_to=""),
+    )
+    volumes = down.propose(session).details.volumes
+    assert (volumes.keys(), volumes["b"]["shop_uploads"] > 0) == ({"b", "c"}, True)

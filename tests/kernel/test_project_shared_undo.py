@@ -9,6 +9,8 @@ from overweave.core.errors import OverweaveError
 
 pytestmark = pytest.mark.kernel
 
+SICK = {"healthcheck": {"test": ["CMD", "false"]}}
+
 
 class SharingBlog(Blog):
     """The worker starts after the web server, and mounts its uploads. Its version 2 crashes."""
@@ -62,15 +64,25 @@ def test_old_image_does_not_get_the_files_that_another_service_has_migrated(blog
 
 
 def test_services_go_back_together_if_their_files_are_as_they_were(blog):
-    assert blog.begin().fail("touch new") == ["shop is back at release 1"]
+    assert blog.begin().fail("touch new")[0] == "shop is back at release 1"
     assert blog.list_images() == ["web:1", "worker:1"]
 
 
 @pytest.mark.parametrize(
-    "worker", [{"image": "worker:1"}, {"deploy": {"update_config": {"failure_action": "rollback"}}}]
+    "worker",
+    [
+        {"image": "worker:1", "environment": {"CRASH": "0"}, **SICK},
+        {"deploy": {"update_config": {"failure_action": "rollback"}}},
+    ],
 )
-def test_service_goes_back_alone_with_the_same_image_or_on_the_users_word(blog, worker):
-    lines = blog.begin().fail("echo two > index", **worker)
+def test_service_goes_back_alone_with_the_same_code_or_on_the_users_word(blog, worker):
+    def start(container):
+        if container.config["image"] == "web:2":
+            blog.run_script("echo two > index")
+        container.relapse = "unhealthy" * (container.config.get("healthcheck") == SICK["healthcheck"])
+
+    blog.begin().b.engine.on_start = start
+    lines = blog.release_in_vain(**worker)
     assert (lines[1], blog.list_images()) == ("worker has gone back to release 1", ["web:2", "worker:1"])
 
 

@@ -248,8 +248,9 @@ def test_undo_takes_back_a_new_file_and_returns_a_deleted_one(site):
 def test_undo_names_a_new_file_that_it_has_left(site):
     deploy(site, {"conf/a": "1"}, "./conf:/conf", **CHECKED)
     site.a.engine.on_start = lambda _: site.a.engine.locate(f"{FOLDER}/conf/b").write_text("own")
+    may_return = {"update_config": {"failure_action": "rollback"}}
     with pytest.raises(OverweaveError) as failed:
-        deploy(site, {"conf/b": "2"}, "./conf:/conf", **CHECKED, **FAILING)
+        deploy(site, {"conf/b": "2"}, "./conf:/conf", **CHECKED, **FAILING, deploy=may_return)
     said = "\n".join(failed.value.also)
     assert "back at" not in said
     site.a.engine.on_start = lambda _: None

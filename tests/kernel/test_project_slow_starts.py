@@ -9,7 +9,8 @@ from tests.kernel.project_fleet.checkout import NETWORK
 from tests.kernel.project_fleet.networks import KINDS
 from tests.kernel.test_project_watch import Site, get_version
 
-from overweave.agent.project.readiness.waiting import CRASH_SECONDS, POLL_SECONDS
+from overweave.agent.project.readiness.problems import CRASH_SECONDS
+from overweave.agent.project.readiness.waiting import POLL_SECONDS
 from overweave.core.errors import OverweaveError
 
 pytestmark = pytest.mark.kernel

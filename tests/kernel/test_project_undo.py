@@ -17,7 +17,6 @@ from tests.kernel.test_project_data import Shop
 
 from overweave.agent.model.placement import STATE_FOLDER
 from overweave.core.errors import OverweaveError
-from overweave.operations import change as operation
 
 pytestmark = pytest.mark.kernel
 
@@ -86,7 +85,7 @@ class Blog(Shop):
 def blog(project_hosts, tmp_path):
     yield Blog(project_hosts, tmp_path / "shop")
     for host in project_hosts:
-        host.engine.on_start = lambda container: None
+        host.engine.on_start = host.engine.on_get = lambda asked: None
 
 
 def test_service_goes_back_after_new_uploads_and_what_entry_points_do(blog):
@@ -147,17 +146,15 @@ def test_port_of_a_container_that_keeps_crashing_is_its_own(blog):
     assert blog.list_images() == ["web:2", "worker:2"]
 
 
-def test_undo_says_so_if_what_it_has_put_back_crashes(blog, monkeypatch):
-    def crash_after(session, change):
-        held = run_way_back(session, change)
-        web = blog.find(blog.b, "web")
-        web.restart_codes.append(1)
-        web.started = time.time()
-        return held
+def test_undo_says_so_if_what_it_has_put_back_crashes(blog):
+    def crash_at_the_end(path):
+        history = json.loads(blog.b.engine.locate(f"{STATE_FOLDER}/shop.json").read_text())["history"]
+        for web in () if history["unfinished"] else {*blog.b.engine.containers} - {first}:
+            web.restart_codes, web.started = [1], time.time()
 
-    run_way_back = operation._run_way_back
-    monkeypatch.setattr(operation, "_run_way_back", crash_after)
-    assert blog.begin().fail(2) == [
+    first = blog.begin().find(blog.b, "web")
+    blog.b.engine.on_get = crash_at_the_end
+    assert blog.fail(2) == [
         "shop is still broken: web has gone back to release 1, and keeps crashing on b; "
         "`overweave logs -p shop web` has its log"
     ]
@@ -166,7 +163,7 @@ def test_undo_says_so_if_what_it_has_put_back_crashes(blog, monkeypatch):
 def test_undo_names_the_service_with_data_that_a_new_image_could_reach(blog):
     assert blog.begin().fail(2, crashing="worker", image="web:1") == [
         "shop is back at release 1",
-        "another image of worker has run beside web, and no migration is undone",
+        "another version of worker has run beside web, and no migration is undone",
     ]
 
 
@@ -194,10 +191,44 @@ def test_service_that_writes_only_when_it_stops_stays_and_the_others_go_back(blo
     assert (second, blog.list_images()) == ("worker has gone back to release 1", ["web:2", "worker:1"])
 
 
+def test_variable_may_choose_other_code_and_a_label_can_not(blog):
+    assert "web stays at the new version, because /uploads/index" in blog.begin().fail(1, "echo 2 > index")[0]
+    blog.type("rollback")
+    blog.b.engine.on_start = lambda container: blog.run_script("echo more >> index")
+    assert blog.fail(1, crashing="worker", labels={"a": "b"})[0] == "shop is back at release 1"
+
+
+@pytest.mark.parametrize("moment", ["never", "start", "stop"])
+def test_mounted_code_returns_only_to_data_that_its_successor_has_not_changed(blog, moment):
+    def start(container):
+        code = blog.b.engine.locate(container.mounts[1]["Source"]).read_text()
+        if container.service == "web":
+            seen.append((code, (blog.uploads / "index").read_text()))
+            container.relapse = "unhealthy" * (code == "new")
+            if code == "new" and moment == "start":
+                migrate()
+            container.on_stop = migrate if code == "new" and moment == "stop" else None
+
+    def migrate():
+        blog.run_script("printf two > index")
+
+    blog.folder.mkdir(exist_ok=True)
+    (blog.folder / "app.py").write_text("old")
+    more = {"volumes": ["uploads:/uploads", "./app.py:/app.py:ro"], "healthcheck": {"test": "true"}}
+    blog.begin(**more).b.engine.on_start, seen = start, []
+    (blog.folder / "app.py").write_text("new")
+    line = blog.fail(1, crashing="", **more)[0]
+    assert ("old", "two") not in seen
+    assert (line == "shop is back at release 1", seen[-1][0]) == (
+        moment == "never",
+        "old" if moment == "never" else "new",
+    )
+
+
 @pytest.mark.parametrize(
-    ("version", "update"), [(1, {}), (2, {"failure_action": "rollback"}), (2, {"order": "start-first"})]
+    ("version", "update"), [(2, {"failure_action": "rollback"}), (2, {"order": "start-first"})]
 )
-def test_service_goes_back_with_the_same_image_or_on_the_users_word(blog, version, update):
+def test_service_goes_back_on_the_users_word(blog, version, update):
     blog.begin(container_name="web")
     script = "echo two > index"
     lines = blog.fail(version, script, container_name="web", deploy={"update_config": update})

@@ -163,7 +163,7 @@ def test_files_stay_on_the_host_that_is_left_until_they_are_discarded(shop, comm
     (project,) = shop.type(command).planned.projects
     assert any("/app/notes.sqlite" in note for note in project.notes)
     assert not shop.a.engine.containers
-    assert shop.list_rescued() == [("a", NOTES)]
+    assert shop.list_rescued() == [("a", NOTES | {p: t for p, t in SCRATCH.items() if "/run/" not in p})]
     rows = tool.list_data_rows(shop.hosts)
     assert not plan_pruning(rows)
     tool.run_steps(shop.hosts, plan_pruning(discard_copies(rows, [rows[0].address])).steps)
@@ -197,7 +197,26 @@ def test_end_of_a_drain_brings_the_files_back_and_rescues_the_newer_ones(shop):
     shop.list_apps()[0].written["/app/notes.sqlite"] = "newer"
     shop.type("drain a --undo")
     assert shop.find(shop.a, "app").written == NOTES
-    assert shop.list_rescued() == [("b", {"/app/notes.sqlite": "newer"})]
+    assert sorted(shop.list_rescued()) == [("a", NOTES), ("b", {"/app/notes.sqlite": "newer"})]
+    assert not plan_pruning(tool.list_data_rows(shop.hosts))
+
+
+@pytest.mark.parametrize("written", [NOTES, {}])
+def test_what_a_container_has_deleted_stays_deleted_after_a_drain(shop, written):
+    shop.begin(written)[0].deleted.add("/app/first-run")
+    for command in ("drain a", "drain a --undo"):
+        shop.type(command)
+    assert [(c.written, c.deleted) for c in shop.list_apps()] == [(written, {"/app/first-run"})]
+
+
+def test_no_deletion_reaches_a_container_with_a_further_mount(shop):
+    shop.begin()[0].deleted.add("/app/seed")
+    shop.type("drain a")
+    shop.describe(volumes=["./app.conf:/app/app.conf:ro", "./app.conf:/app/seed/app.conf:ro"])
+    shop.type("up")
+    shop.type("drain a --undo")
+    assert [(c.written, c.deleted) for c in shop.list_apps()] == [({}, set())]
+    assert [files["/app/notes.sqlite"] for _, files in shop.list_rescued()] == ["rows"]
 
 
 def test_old_files_return_neither_with_a_placement_nor_after_a_later_drain(shop):
@@ -244,7 +263,7 @@ def test_mended_container_has_the_files_also_after_a_failed_attempt(shop, failin
     shop.type("up")
     (new,) = shop.list_apps()
     assert (new is old, new.is_running, new.written) == (False, True, NOTES)
-    assert not shop.a.engine.volumes
+    assert shop.list_rescued() == [("a", NOTES)]
 
 
 def test_container_that_an_adoption_recreates_keeps_its_files(shop):

@@ -27,7 +27,7 @@ configs: {banner: {content: "${BANNER}"}}
 WRITE = """docker exec shop-app-1 sh -ec '
 head -c 3000000 /dev/urandom > /app/notes.sqlite; chown 1000:1000 /app/notes.sqlite
 chmod 640 /app/notes.sqlite; mkdir -p /var/db; echo linked > /tmp/first; ln /tmp/first /var/db/second
-echo odd > "/var/db/$(printf "\\377")"'"""
+rm /bin/vi; echo odd > "/var/db/$(printf "\\377")"'"""
 DESCRIBE = "md5sum app/notes.sqlite; stat -c %u:%g:%a app/notes.sqlite; cat var/db/*"
 BEAT = (
     SERVER
@@ -59,6 +59,12 @@ def list_rescued(shop):
     ]
 
 
+def discard_rescues(shop):
+    words = [f"--discard={row['host']}:{row['path']}" for row in list_rescued(shop)]
+    assert words
+    shop.fab("data", "--prune", *words, "--yes").ok()
+
+
 @pytest.mark.parametrize(("backend", "store"), [("swarm", "classic"), ("routed", "containerd")])
 def test_written_files_outlast_an_edit_a_mending_a_spread_and_a_drain(tmp_path, backend, store):
     with create_project_bed(CURRENT, tmp_path) as bed:
@@ -84,7 +90,7 @@ def test_written_files_outlast_an_edit_a_mending_a_spread_and_a_drain(tmp_path, 
 
         shop.up("--spread").ok()
         assert list_ids(shop).keys() == {"app@1", "web@2"}
-        assert not list_rescued(shop)
+        discard_rescues(shop)
 
         bed.run("drain", first, *shop.hosts, "--yes").ok()
         (row,) = list_rescued(shop)
@@ -93,13 +99,13 @@ def test_written_files_outlast_an_edit_a_mending_a_spread_and_a_drain(tmp_path, 
 
         run_in(shop, 3, "app", "echo newer > app/notes.sqlite")
         bed.run("drain", first, "--undo", *shop.hosts, "--yes").ok()
-        assert run_in(shop, 1, "app", DESCRIBE) == written
-        (row,) = list_rescued(shop)
+        assert run_in(shop, 1, "app", f"{DESCRIBE}; [ ! -L bin/vi -a ! -e bin/vi ]") == written
+        (row,) = (row for row in list_rescued(shop) if row["host"] != first)
         assert shop.on(3, f"cat {row['path']}/app/notes.sqlite") == "newer\n"
-        assert "is the only copy of what app had written" in " ".join(shop.fab("data").ok().out.split())
+        assert "may be the only copy of what app had written" in " ".join(shop.fab("data").ok().out.split())
         shop.fab("data", "--prune", "--yes").ok()
-        assert list_rescued(shop)
-        shop.fab("data", "--prune", "--discard", f"{row['host']}:{row['path']}", "--yes").ok()
+        assert len(list_rescued(shop)) == 2
+        discard_rescues(shop)
         assert not any(shop.on(number, "docker volume ls -qf name=shop_") for number in (1, 2, 3))
 
 

@@ -67,6 +67,7 @@ RETURNING_HOST = (
     "returning_host released_projects_are_taken_over_and_a_returning_host_reaches_no_other_project[removed]"
 )
 PROMISES = {
+    "the callers of a service that stops first wait, also for its undo": (STOCK_NGINX,),
     "`watch` shows a failure": (
         "watch watch_shows_failure_and_recovery_in_terminal_and_in_history[docker28]",
     ),

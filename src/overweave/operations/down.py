@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from overweave.agent.project.services.requests import measure_volumes
 from overweave.core.errors import Refused, UsageError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Activity
@@ -15,6 +16,7 @@ from overweave.projects.daily.control import plan_waits_before_stop
 from overweave.projects.daily.down import list_absent_hosts, plan_down
 from overweave.projects.daily.leaving import Leaving, plan_leaving, survey_leaving
 from overweave.projects.survey.facts import States, find_placement
+from overweave.projects.survey.remote import RemoteProject
 from overweave.remote.steps import Plan, Stage, make_plan
 
 from .down_options import Removal
@@ -24,10 +26,12 @@ from .services import ProjectsPlan, SurveyProjects
 
 @frozen
 class PlannedDown:
-    """What is ``removed``, as in "the containers of shop", and with --files what each project leaves."""
+    """What is ``removed``, as in "the containers of shop", and with --files what each project leaves.
+    ``volumes`` has the bytes of those that go, by host and name; None if the files lie elsewhere."""
 
     removed: str
     leavings: Sequence[Leaving]
+    volumes: Mapping[str, Mapping[str, int | None]]
 
 
 @frozen
@@ -55,8 +59,13 @@ class TakeDown(ProjectsPlan[PlannedDown]):
             statement += (
                 " That ends their releases and deletes their old copies for good; the data in use stays."
             )
+        volumes = _measure_volumes(session, projects) if self.removal.volumes else {}
         return Proposal(
-            plan, PlannedDown(removed, leavings), statement, is_requested=True, aftercare=NO_AFTERCARE
+            plan,
+            PlannedDown(removed, leavings, volumes),
+            statement,
+            is_requested=True,
+            aftercare=NO_AFTERCARE,
         )
 
     def apply(self, session: Session, proposal: Proposal[PlannedDown], confirm: Confirm) -> Applied[None]:
@@ -89,6 +98,16 @@ class TakeDown(ProjectsPlan[PlannedDown]):
         )
         *first, last = ["containers"] * has_containers + self.removal.extras
         return f"the {' and '.join(filter(None, (', '.join(first), last)))} of {', '.join(self.names)}"
+
+
+def _measure_volumes(session: Session, projects: Mapping[str, States]) -> dict[str, dict[str, int | None]]:
+    def measure_host(host: str) -> dict[str, int | None]:
+        answers = (RemoteProject(name).call(session, host, measure_volumes) for name in projects)
+        return {name: size for own in answers for name, size in sorted(own.items())}
+
+    session.progress("", Activity("measuring the volumes"))
+    hosts = dict.fromkeys(host for states in projects.values() for host in states)
+    return {host: own for host, own in session.each(hosts, measure_host).all().items() if own}
 
 
 def _plan_removal(

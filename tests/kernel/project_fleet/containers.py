@@ -84,6 +84,8 @@ class Container:
     """The Compose files that it comes from."""
     written: dict[str, str] = field(default_factory=dict)
     """The texts of the files that it has written outside its mounts, by path. Tests add them."""
+    deleted: set[str] = field(default_factory=set)
+    """The paths of its image that it has deleted."""
     comparisons: int = 0
     """How often it was compared with its image, which is slow on a real engine."""
     relapse: str = ""
@@ -259,9 +261,13 @@ class Container:
     def list_changes(self):
         """Return what differs from its image. That includes the mount points, and all parents."""
         self.comparisons += 1
-        paths = (*self.written, *(mount["Destination"] for mount in self.mounts if self.starts))
+        paths = (
+            *self.written,
+            *self.deleted,
+            *(mount["Destination"] for mount in self.mounts if self.starts),
+        )
         changed = {str(part) for path in paths for part in (path, *PurePath(path).parents[:-1])}
-        return [{"Path": path, "Kind": 1} for path in sorted(changed)] or None
+        return [{"Path": path, "Kind": 1 + (path in self.deleted)} for path in sorted(changed)] or None
 
     def export(self):
         """Return the script that prints an archive of its files."""

@@ -7,7 +7,10 @@ tests/contract/test_compose_engine.py holds it to the real one. What it does not
 from __future__ import annotations
 
 import hashlib
+import io
+import os
 import shutil
+import tarfile
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -136,6 +139,22 @@ class Engine:
         else:
             raise NotImplementedError(path)
 
+    def put(self, path, archive):
+        """Unpack an archive in a container, as a PUT to the API does. Raises `DockerError`."""
+        _, kind, key, action = path.split("/", 3)
+        if (kind, action) != ("containers", "archive?path=/"):
+            raise NotImplementedError(path)
+        self.on_command(("cp", key))
+        container = self.find_container(key)
+        with tarfile.open(fileobj=io.BytesIO(archive)) as members:
+            for member in members:
+                name = os.path.normpath(f"/{member.name}")
+                if member.isfile():
+                    container.written[name] = members.extractfile(member).read().decode()
+                elif member.islnk() and member.linkname == member.name:
+                    container.deleted.add(name)
+                    raise DockerError(f"link {name} {name}: no such file or directory")
+
     def _inspect(self, container):
         self.on_inspect(container)
         return container.inspect()
@@ -179,10 +198,6 @@ class Engine:
                 self.find_container(key).given_name = name
             case ["export", name]:
                 return self.find_container(name).export()
-            case ["cp", source, target] if source.endswith("/.") and target.endswith(":/"):
-                files = (path for path in self.locate(source).rglob("*") if path.is_file())
-                texts = {f"/{path.relative_to(self.locate(source))}": path.read_text() for path in files}
-                self.find_container(target[:-2]).written.update(texts)
             case ["logs", name]:
                 return self.find_container(name).log
             case ["events"] if options["filter"][1:] == ["event=die"]:
@@ -405,7 +420,7 @@ class Engine:
         endpoints = {name: Endpoint(endpoint.aliases) for name, endpoint in old.endpoints.items()}
         self.remove_containers([old.id], force=True)
         new = replace(old, id=self.make_id(), created=PAST + self._count, starts=0, endpoints=endpoints)
-        new.given_name, new.written = "", {}
+        new.given_name, new.written, new.deleted = "", {}, set()
         self.containers.append(new)
         self.start_container(new)
         return new

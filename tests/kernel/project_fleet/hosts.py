@@ -75,15 +75,24 @@ class ApiHandler(socketserver.StreamRequestHandler):
         while line := self.rfile.readline():
             method, path, _ = line.decode().split()
             lines = iter(lambda: self.rfile.readline().decode().strip().lower(), "")
-            length = dict(header.split(": ", 1) for header in lines).get("content-length", 0)
-            status, answer = self._answer(method, path, self.rfile.read(int(length)))
+            headers = dict(header.split(": ", 1) for header in lines)
+            status, answer = self._answer(method, path, b"".join(self._read_body(headers)))
             body = json.dumps(answer)
             with contextlib.suppress(ConnectionError):
                 self.wfile.write(f"HTTP/1.1 {status} -\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
 
+    def _read_body(self, headers):
+        yield self.rfile.read(int(headers.get("content-length", 0)))
+        size = "transfer-encoding" in headers
+        while size:
+            size = int(self.rfile.readline(), 16)
+            yield self.rfile.read(size + 2)[:-2]
+
     def _answer(self, method, path, body):
         host = self.server.host
         try:
+            if method == "PUT":
+                return 200, host.engine.put(path, body)
             answer = host.engine.answer(path) if method == "GET" else host.engine.post(path, json.loads(body))
         except DockerError as e:
             return 400, {"message": str(e)}

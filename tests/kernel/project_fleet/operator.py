@@ -170,9 +170,7 @@ class Operator(Witness):
                 return REFUSED
             if any(isinstance(failure, ConnectionProblem) for failure in failures):
                 return CUT
-            if not (
-                fails or re.search("is unhealthy|service migrate has exited|the restore has exited", str(e))
-            ):
+            if not (fails or self.explains_failure(e)):
                 self.broken.append(f"a step has failed: {e}")
             return FAILED
         finally:
@@ -181,6 +179,10 @@ class Operator(Witness):
         if not IS_FORMER:
             self._examine_stops(ran.planned)
         return DONE
+
+    def explains_failure(self, error):
+        """Return whether the history has given a step the reason to fail so."""
+        return bool(re.search("is unhealthy|service migrate has exited|the restore has exited", str(error)))
 
     def examine_start(self, host, container):
         super().examine_start(host, container)

@@ -181,7 +181,7 @@ def test_result_has_the_longest_hold_of_each_service_and_those_that_were_too_sho
     assert read_words(render_ended_holds({"shop": holds})) == (
         "shop: held the callers of db for 54.2 s, of web for 3.3 s, of api for 1.0 s "
         "warning: the hold of db ran out before it answered "
-        "warning: the hold of api was ended before it answered"
+        "warning: the hold of api was lifted before it answered"
     )
     assert ended_holds_to_json({"shop": holds})[1:3] == [
         {"project": "shop", "service": "web", "host": "b", "seconds": 3.3, "answered": True},

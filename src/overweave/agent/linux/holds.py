@@ -2,15 +2,19 @@
 
     table ip overweave.holds.shop {
       set held { type ipv4_addr . inet_service; flags timeout; }
+      set waiting { type ipv4_addr . inet_service; size 250; flags dynamic,timeout; }
+      set passed { type ipv4_addr . inet_service; size 1; flags dynamic,timeout; }
       chain calls {
         type filter hook output priority -90;
-        tcp flags syn / syn,ack ip daddr . tcp dport @held drop
+        tcp flags syn / syn,ack ip daddr . tcp dport @held update @waiting { ip saddr . tcp sport } drop
+        tcp flags syn / syn,ack ip daddr . tcp dport @held update @passed { ip daddr . tcp dport }
       }
     }
 
 In a client, the chain follows the translations, so a call that is led to another replica passes. On a host,
 it precedes Docker's NAT, and a chain `arrivals` does the same for calls from elsewhere.
 
+A call for which `waiting` has no room goes on, so the kernel itself limits what waits, at any rate of calls.
 Each element has a timeout, so no hold outlasts the program that has written it. All functions act on the
 network namespace of the calling thread, and raise `OSError`.
 """
@@ -21,7 +25,7 @@ import socket
 import struct
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.holds import LEASE_SECONDS, HeldPort
+from overweave.agent.model.holds import HOLD_SECONDS, LEASE_SECONDS, MAX_WAITING_CALLS, HeldPort
 from overweave.agent.model.labels import HOLD_TABLES
 
 from .address_tables import (
@@ -50,6 +54,7 @@ from .address_tables import (
 from .conntrack import format_packed_address
 from .netlink import (
     CREATE,
+    NESTED,
     NETFILTER,
     change_nftables,
     open_netlink_socket,
@@ -65,7 +70,8 @@ from .sockets import get_address_family
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-HELD = b"held\0"
+HELD, WAITING, PASSED = b"held\0", b"waiting\0", b"passed\0"
+IS_DYNAMIC, UPDATE, SOURCE_PORT, TARGET_PORT = 0x20, 1, 0, 2
 CLIENT_CHAINS = ((b"calls\0", OUTPUT, -90),)
 HOST_CHAINS = ((b"calls\0", OUTPUT, -300), (b"arrivals\0", PREROUTING, -300))
 SYN, ACK = 0x02, 0x10
@@ -81,6 +87,13 @@ def read_holds() -> dict[str, list[HeldPort]]:
             elements = read_elements(sock, pack_table(family, HOLD_TABLES + project), HELD)
             found.setdefault(project, []).extend(map(_parse_element, elements))
     return found
+
+
+def has_overflowed(project: str) -> bool:
+    """Return whether a project's holds have let a call pass, because too many were waiting."""
+    with open_netlink_socket(NETFILTER) as sock:
+        tables = (pack_table(family, HOLD_TABLES + project) for family in LAYOUTS)
+        return any([*read_elements(sock, table, PASSED)] for table in tables)
 
 
 def _parse_element(element: dict[int, bytes]) -> HeldPort:
@@ -132,18 +145,19 @@ def _list_table_changes(
 ) -> Iterator[tuple[int, bytes, int]]:
     kind, _, length = LAYOUTS[family]
     yield NEW_TABLE, table, CREATE
-    yield make_set(
-        table, HELD, {3: HAS_TIMEOUTS, 4: kind << TYPE_BITS | PORT_TYPE, 5: length + 4, 10: family}
-    )
+    key = {4: kind << TYPE_BITS | PORT_TYPE, 5: length + 4, 10: family}
+    yield make_set(table, HELD, {3: HAS_TIMEOUTS, **key})
+    for name, size in ((WAITING, MAX_WAITING_CALLS), (PASSED, 1)):
+        message, settings, flags = make_set(table, name, {3: HAS_TIMEOUTS | IS_DYNAMIC, **key})
+        yield message, settings + pack_attribute(9 | NESTED, pack_number(1, size)), flags
     for name, hook, priority in chains:
-        yield from fill_chain(
-            table, name, b"filter\0", hook, priority, (*pack_probe_exemptions(), _pack_drop(family))
-        )
+        rules = (*pack_probe_exemptions(), *_pack_rules(family))
+        yield from fill_chain(table, name, b"filter\0", hook, priority, rules)
     yield from fill_set(table, HELD, [_pack_element(family, held) for held in wanted])
 
 
-def _pack_drop(family: socket.AddressFamily) -> bytes:
-    """Build the rule that drops a first packet if its destination is in the set."""
+def _pack_rules(family: socket.AddressFamily) -> tuple[bytes, bytes]:
+    """Build the rule that drops a first packet to a held port, and the one that notes if that has not."""
     _, offset, length = LAYOUTS[family]
     # The registers of the source and the result, the length, the mask, and what is flipped.
     mask = pack_nft_numbers(1, 1, 1) + pack_nft_value(4, bytes([SYN | ACK])) + pack_nft_value(5, bytes(1))
@@ -152,12 +166,27 @@ def _pack_drop(family: socket.AddressFamily) -> bytes:
         pack_nft_expression("payload", pack_nft_numbers(1, TRANSPORT_HEADER, 13, 1)),
         pack_nft_expression("bitwise", mask),
         pack_comparison(bytes([SYN])),
-        pack_nft_expression("payload", pack_nft_numbers(KEY_REGISTER, NETWORK_HEADER, offset, length)),
-        pack_nft_expression("payload", pack_nft_numbers(KEY_REGISTER + length // 4, TRANSPORT_HEADER, 2, 2)),
+        _pack_key(offset, length, TARGET_PORT),
         pack_nft_expression("lookup", pack_attribute(1, HELD) + pack_number(2, KEY_REGISTER)),
-        pack_verdict(DROP),
     )
-    return b"".join(expressions)
+    is_held = b"".join(expressions)
+    # A waiting call repeats its packet within a lease, and so keeps its place.
+    has_room = _pack_key(offset - length, length, SOURCE_PORT) + _pack_update(WAITING, LEASE_SECONDS)
+    note = _pack_key(offset, length, TARGET_PORT) + _pack_update(PASSED, HOLD_SECONDS)
+    return is_held + has_room + pack_verdict(DROP), is_held + note
+
+
+def _pack_key(offset: int, length: int, port_offset: int) -> bytes:
+    """Build the expressions that load an address and a port of the packet."""
+    address = pack_nft_numbers(KEY_REGISTER, NETWORK_HEADER, offset, length)
+    port = pack_nft_numbers(KEY_REGISTER + length // 4, TRANSPORT_HEADER, port_offset, 2)
+    return pack_nft_expression("payload", address) + pack_nft_expression("payload", port)
+
+
+def _pack_update(name: bytes, seconds: float) -> bytes:
+    """Build the expression that puts the key into a set for so long, and ends its rule if that is full."""
+    settings = pack_number(3, UPDATE) + pack_number(4, KEY_REGISTER) + pack_seconds(6, seconds)
+    return pack_nft_expression("dynset", pack_attribute(1, name) + settings)
 
 
 def _pack_element(family: int, held: HeldPort) -> bytes:

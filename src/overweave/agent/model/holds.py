@@ -15,11 +15,18 @@ HOLD_SECONDS = 55
 LEASE_SECONDS = 20
 """The kernel ends a hold that nobody has renewed for so long. Its callers try again at about 31 s, so they
 get through even if the tool has died."""
+MAX_WAITING_CALLS = 250
+"""Of one container, and at one host's ports. Each takes two of the 768 or 1,024 connections of a stock
+nginx's worker."""
+STALL_SECONDS = 5
+"""A caller is let through once it has left a request of its own unread for so long."""
+WAS_HELD = "was held"
+"""The key of a host's question for how many seconds other containers have been able to call a service."""
 
-AWAY, STARTING, CRASHED = "is away", "is starting", "has crashed"
+AWAY, STARTING, CRASHED, LOADING = "is away", "is starting", "has crashed", "is loading its data"
 SOME_PORTS, OTHER_PORTS = "listens at some of its ports", "listens at other ports"
 LISTENS, UNCHECKED = "listens", "has not passed its health check"
-UNANSWERED, BROKEN, ANSWERS = "does not answer yet", "is broken", "answers"
+UNANSWERED, DECLINES, BROKEN, ANSWERS = "does not answer yet", "answers 503", "is broken", "answers"
 """The states of a held service. One that `LISTENS` has neither a visit nor a health check to tell more."""
 
 
@@ -50,6 +57,7 @@ class Server(TypedDict):
     - ``published``: the host's address and port of each that it publishes.
     - ``addresses``, ``names``: what it has on each network.
     - ``visit``: the fields of a `Visit` that it has answered; empty for none.
+    - ``may_load``: it runs a database that listens before it has loaded its data.
     """
 
     starts: dict[str, str]
@@ -59,6 +67,7 @@ class Server(TypedDict):
     addresses: dict[str, list[str]]
     names: dict[str, list[str]]
     visit: Sequence[Any]
+    may_load: bool
 
 
 class Look(NamedTuple):

@@ -183,7 +183,10 @@ class StartOutcome(TypedDict, total=False):
     - ``has_old_content``: some container may still have the ``content`` or the ``inputs`` of before.
     - ``restarted_at``: when its containers were last restarted in place of a replacement.
     - ``has_listened``: its containers before this start took TCP connections.
-    - ``at_work``: the ID of a container that was still at work when its time was up.
+    - ``at_work``: the ID of a container that was still at work when its time was up. The wait has
+      ``given_up`` another, which was not.
+    - ``has_other_code``: it has started on its data with another image, command, variable or mount than the
+      release has.
     """
 
     shape: Shape
@@ -193,6 +196,8 @@ class StartOutcome(TypedDict, total=False):
     restarted_at: float
     has_listened: bool
     at_work: str
+    given_up: str
+    has_other_code: bool
 
 
 class Started(StartOutcome):

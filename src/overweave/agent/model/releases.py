@@ -25,13 +25,15 @@ class AdoptedVersion(TypedDict, total=False):
     adopted: list[str]
 
 
-class VersionVolumes(TypedDict, total=False):
-    """``volumes`` is a digest of what a service's volumes are created with; missing or "" if unknown."""
+class VersionDetails(TypedDict, total=False):
+    """``volumes`` is a digest of what a service's volumes are created with, and ``image`` the name of its
+    image in the user's files. Each is missing or "" if it is unknown."""
 
     volumes: str
+    image: str
 
 
-class Version(AdoptedVersion, VersionVolumes):
+class Version(AdoptedVersion, VersionDetails):
     """What a service has run with.
 
     - ``snapshot``: the number under which its hosts have saved their files.
@@ -82,9 +84,11 @@ class Origin(TypedDict):
 
 
 class TracedRelease(TypedDict, total=False):
-    """Earlier builds wrote no ``origin``, and neither has the release before an adoption one."""
+    """Earlier builds wrote no ``origin``, and neither has the release before an adoption one. Nor did they
+    write ``images``: the former name and the new one, for each service whose image has got another."""
 
     origin: Origin
+    images: dict[str, list[str]]
 
 
 class Release(TracedRelease):
@@ -213,6 +217,14 @@ def describe_change(before: Version | None, after: Version | None) -> str:
 def compare_versions(before: Mapping[str, Version], after: Mapping[str, Version]) -> dict[str, str]:
     changes = {name: describe_change(before.get(name), after.get(name)) for name in sorted({*before, *after})}
     return {name: change for name, change in changes.items() if change}
+
+
+def compare_image_names(before: Mapping[str, Version], after: Mapping[str, Version]) -> dict[str, list[str]]:
+    """Return `Release.images`."""
+    names = {
+        n: [before[n].get("image", ""), after[n].get("image", "")] for n in sorted(before.keys() & after)
+    }
+    return {service: own for service, own in names.items() if all(own) and own[0] != own[1]}
 
 
 def list_versions(history: History) -> list[Version]:

@@ -30,6 +30,7 @@ from overweave.agent.project.base.host_project import (
     lock_records,
 )
 from overweave.agent.project.base.records import mark_host, read_drain, update_record
+from overweave.agent.project.base.reserve import make_room
 from overweave.agent.project.containers.console import attach_docker, attach_logs
 from overweave.agent.project.containers.copying import receive_container_files, send_container_files
 from overweave.agent.project.containers.host_names import find_named_paths
@@ -66,6 +67,7 @@ from overweave.agent.project.health.engine import is_engine_prompt
 from overweave.agent.project.holds.callees import survey_callees
 from overweave.agent.project.holds.quiet import await_quiet
 from overweave.agent.project.holds.servers import describe_servers, examine_servers
+from overweave.agent.project.holds.stalls import list_stalled_callers
 from overweave.agent.project.images.archives import send_image
 from overweave.agent.project.images.copies import describe_image, find_image, receive_image
 from overweave.agent.project.images.making import build_images, list_image_volumes, pull_by_digest, pull_image
@@ -86,16 +88,20 @@ from overweave.agent.project.readiness.members import (
     list_failing_containers,
     survey_silence,
 )
-from overweave.agent.project.readiness.waiting import await_services, describe_troubles
+from overweave.agent.project.readiness.problems import describe_troubles
+from overweave.agent.project.readiness.waiting import await_services
 from overweave.agent.project.readiness.watching import watch_services
+from overweave.agent.project.readiness.work import await_work, list_preparing
 from overweave.agent.project.releases.kept_files import inspect_releases, receive_snapshot
 from overweave.agent.project.releases.retention import read_history, update_history
 from overweave.agent.project.releases.snapshots import read_snapshot, save_snapshot, send_saved_files
 from overweave.agent.project.services.control import await_containers, start_containers
+from overweave.agent.project.services.downgrades import stop_unless_changed
 from overweave.agent.project.services.hooks import read_stop_hooks
 from overweave.agent.project.services.replacement import settle_updates
 from overweave.agent.project.services.requests import (
     create_services,
+    measure_volumes,
     remove_secrets,
     remove_services,
     remove_volumes,
@@ -120,6 +126,8 @@ READING: tuple[Any, ...] = (
     await_members,
     describe_readiness,
     describe_troubles,
+    list_preparing,
+    measure_volumes,
     list_failing_containers,
     survey_silence,
     survey_callees,
@@ -159,6 +167,7 @@ UNLOCKED: tuple[Any, ...] = (
     *READING,
     describe_servers,
     examine_servers,
+    list_stalled_callers,
     await_quiet,
     keep_names,
     lift_holds,
@@ -182,6 +191,7 @@ COMPARING: tuple[Any, ...] = (inspect_project, compare_files, require_room)
 WAITING: tuple[Any, ...] = (
     *COMPARING,
     stop_services,
+    stop_unless_changed,
     start_containers,
     await_containers,
     remove_services,
@@ -220,6 +230,7 @@ WRITING: tuple[Any, ...] = (
     start_services,
     await_services,
     watch_services,
+    await_work,
     remove_volumes,
     settle_updates,
     save_snapshot,
@@ -285,6 +296,7 @@ def _open_project(request: Any, name: str) -> Iterator[HostProject]:
             stack.enter_context(lock_records())
         project = HostProject(name, RememberingEngine() if request in INSPECTING else None)
         if request in WRITING:
+            make_room()
             replace_links(project)
         yield project
 

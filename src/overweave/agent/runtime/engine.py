@@ -17,7 +17,7 @@ from overweave.agent.linux.commands import run_command
 from overweave.agent.model.record_json import load_json_text
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
 SOCKET = "/var/run/docker.sock"
 NOT_RUNNING = "the engine does not run"
@@ -100,9 +100,14 @@ class EngineClient:
         `EngineError`."""
         # On a connection of its own, because a change can't be repeated if the old one has ended.
         with contextlib.closing(EngineConnection(self._seconds)) as own, own.closing_on_error():
-            response = own.send_request("POST", path, body)
-            status, answer = response.status, response.read()
-            return "" if 200 <= status < 300 else str(load_json_text(answer).get("message") or status)
+            return _read_refusal(own.send_request("POST", path, body))
+
+    def put(self, path: str, chunks: Iterable[bytes]) -> str:
+        """Send an archive to an API path. Return why the engine refuses it; "" if it does not. Raises
+        `EngineError`."""
+        with contextlib.closing(EngineConnection(self._seconds)) as own, own.closing_on_error():
+            own.request("PUT", path, chunks, {"Content-Type": "application/x-tar"})
+            return _read_refusal(own.getresponse())
 
     def stream(self, path: str) -> socket.socket:
         """Request an endless response, such as events, on a new connection, and return its socket. Raises
@@ -111,6 +116,11 @@ class EngineClient:
         with own.closing_on_error():
             own.send(f"GET {path} HTTP/1.0\r\n\r\n".encode())
         return own.sock
+
+
+def _read_refusal(response: http.client.HTTPResponse) -> str:
+    status, answer = response.status, response.read()
+    return "" if 200 <= status < 300 else str(load_json_text(answer).get("message") or status)
 
 
 def shorten_start_error(error: str) -> str:

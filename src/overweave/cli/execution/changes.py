@@ -121,7 +121,7 @@ class _ChangeDialogue:
             is_first, self._places = self._places is None, places
             if is_first or new:
                 self._show_steps(new)
-            run.print(summarize_placements(planned.projects))
+            run.print(Group(summarize_placements(planned.projects), *_render_destination(planned)))
             announce_warnings(run, _list_notes(planned))
 
     def show_further_steps(self, plan: Plan) -> None:
@@ -142,6 +142,11 @@ class _ChangeDialogue:
         from overweave.projects.change.networks import list_warnings
 
         return list_warnings(self._planned, self._run.session.found) if self._planned else []
+
+
+def _render_destination(planned: ChangePlan) -> list[Text]:
+    way = planned.change.destination
+    return [Text(f"{way.subject} returns to {way.goal}")] if way and planned.plan else []
 
 
 def _list_notes(planned: ChangePlan) -> list[str]:
@@ -176,7 +181,7 @@ def report_plan(
     steps = render_change_plan(plan, run.session.fleet.names)
     all_warnings = render_warnings([*warnings, *list_move_warnings(plan), *_list_notes(planned)])
     run.show(
-        Group(steps, *render_placements(projects), all_warnings),
+        Group(steps, *render_placements(projects), *_render_destination(planned), all_warnings),
         data.plan(plan, findings=(*findings, *warnings), placements=placements_to_json(projects)),
     )
 

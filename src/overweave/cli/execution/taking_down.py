@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
 
@@ -17,6 +17,8 @@ from overweave.cli.report.leaving.text import (
     render_warnings,
 )
 from overweave.cli.report.serialise import build_json_report
+from overweave.core.printable import to_safe_line
+from overweave.core.wording import format_size
 from overweave.operations.down import PlannedDown, TakeDown
 from overweave.operations.down_options import Removal
 from overweave.operations.model import Proposal
@@ -56,7 +58,16 @@ def _render_proposal(run: TaskRun, proposal: Proposal[PlannedDown]) -> Renderabl
     lines = _render_leavings(proposal.details, render_staying, render_warnings)
     if run.session.is_dry_run or not proposal.plan:
         lines += _render_leavings(proposal.details, render_next_steps)
-    return Group(run.render_plan(proposal.plan), *lines)
+    return Group(run.render_plan(proposal.plan), *_render_volumes(proposal.details), *lines)
+
+
+def _render_volumes(planned: PlannedDown) -> Iterator[Text]:
+    for host, volumes in planned.volumes.items():
+        for name, size in volumes.items():
+            what = (
+                f"{name} ({format_size(size)})" if size is not None else f"{name}, whose files lie elsewhere,"
+            )
+            yield Text(to_safe_line(f"the volume {what} on {host} is deleted"), style="yellow")
 
 
 def _render_leavings(
@@ -70,4 +81,5 @@ def _proposal_to_json(removal: Removal, proposal: Proposal[PlannedDown]) -> dict
 
 
 def _leavings_to_json(removal: Removal, planned: PlannedDown) -> dict[str, Any]:
-    return {"stays": [*map(leaving_to_json, planned.leavings)]} if removal.files else {}
+    stays = {"stays": [*map(leaving_to_json, planned.leavings)]} if removal.files else {}
+    return {**stays, **({"volumes": planned.volumes} if removal.volumes else {})}

@@ -48,17 +48,20 @@ def outlook_to_json(outlook: HoldOutlook) -> JsonObject:
 
 
 def render_ended_holds(projects: Mapping[str, Sequence[EndedHold]]) -> Iterator[RenderableType]:
-    """Yield a line for each project, with the longest hold of each service, and a warning for each service
+    """Yield a line for each project, with the longest hold of each service, and a warning for those
     that did not answer in time."""
     for project, holds in projects.items():
         by_service = group_by_key((hold.service, hold.seconds) for hold in holds)
         longest = sorted(by_service, key=lambda name: -max(by_service[name]))
         parts = [f"of {name} for {max(by_service[name]):.1f} s" for name in longest]
         yield _render_line(f"{project}: held the callers {join_first_items(parts, MAX_NAMES)}")
-        for name, hold in {hold.service: hold for hold in holds if not hold.is_served}.items():
-            # Its time runs from before its name's keeper has started.
-            ending = "ran out" if hold.seconds > HOLD_SECONDS - 10 else "was ended"
-            yield _render_line(f"warning: the hold of {name} {ending} before it answered", "yellow")
+        unserved = {hold.service: hold.seconds for hold in holds if not hold.is_served}
+        endings = (
+            ("ran out" if own > HOLD_SECONDS - 1 else "was lifted", name) for name, own in unserved.items()
+        )
+        for ending, names in group_by_key(endings).items():
+            subject = f"{'each of ' if names[1:] else ''}{join_first_items(names, MAX_NAMES)}"
+            yield _render_line(f"warning: the hold of {subject} {ending} before it answered", "yellow")
 
 
 def ended_holds_to_json(projects: Mapping[str, Sequence[EndedHold]]) -> list[JsonObject]:

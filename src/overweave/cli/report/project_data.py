@@ -79,7 +79,7 @@ def _render_remarks(rows: Sequence[DataRow]) -> Iterator[Text]:
             what = (
                 f"what {row.services[0]} had written into its container by {format_time(row.current_until)}"
             )
-            yield Text(to_safe_line(f"{row.address} is the only copy of {what}", MAX_HINT_LENGTH))
+            yield Text(to_safe_line(f"{row.address} may be the only copy of {what}", MAX_HINT_LENGTH))
         elif row.current_until and row.state in OUTDATED_STATES:
             date = format_time(row.current_until)
             yield Text(to_safe_line(f"{subject} lacks what was written since {date}"), style="dim")

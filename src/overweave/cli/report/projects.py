@@ -15,7 +15,8 @@ from overweave.core.printable import to_safe_line, to_safe_text
 from overweave.core.wording import format_count, join_first_items
 from overweave.projects.check.survival import foresee_survival
 from overweave.projects.planning.outcomes import FILE_STATES, UNCHANGED, Outcomes
-from overweave.projects.planning.starts import ADOPTED, NEW_HERE
+from overweave.projects.planning.starts import ADOPTED, NEW_HERE, OTHER_SHARE
+from overweave.projects.releases.moves import list_former_hosts
 
 from .holds import outlook_to_json, render_outlook
 from .serialise import JsonObject
@@ -112,7 +113,8 @@ def _render_notes(project: ProjectPlan, *, explains: bool = False) -> list[Rende
         lines.append(_render_list(f"secrets and configs that change in {project.name}: {files}"))
     if project.changes and any(state.containers for state in project.states.values()):
         if explains or project.outcomes.keys() - {UNCHANGED}:
-            lines += render_outcomes({project.name: project.outcomes}, "to be ")
+            lines += render_outcomes({project.name: _leave_out_moves(project)}, "to be ")
+        lines += _render_differences(project)
         lines += _render_reasons(project) if explains else ()
     lines += _render_adoption(project)
     if project.changes or explains:
@@ -154,12 +156,59 @@ def render_outcomes(outcomes: Mapping[str, Outcomes], tense: str = "") -> Iterat
             f"{tense if outcome != UNCHANGED else ''}{outcome}: {join_first_items(names, MAX_SERVICE_NAMES)}"
             for outcome, names in names_by_outcome.items()
         )
-        yield _render_list(f"{project}: {'; '.join(parts)}")
+        yield _render_list(f"{project}: {'; '.join(parts)}".rstrip())
+
+
+def _render_differences(project: ProjectPlan) -> Iterator[RenderableType]:
+    """Yield a line for the services whose images change alike, and one for all that move."""
+    images = project.new_images
+    by_tags = group_by_key((_describe_tags(*pair), name) for name, pair in images.items())
+    for tags, names in by_tags.items():
+        change = tags if len({*map(images.get, names)}) > 1 else " -> ".join(images[names[0]])
+        line = f"{join_first_items(names, MAX_SERVICE_NAMES)}: {change}"
+        yield _render_list(f"  {to_safe_line(line, MAX_NOTE_LENGTH)}")
+    ways = group_by_key(((tuple(old), tuple(new)), n) for n, (old, new) in _find_moves(project).items())
+    if ways:
+        yield _render_list(f"  {'; '.join(_describe_move(names, *hosts) for hosts, names in ways.items())}")
+
+
+def _describe_tags(old: str, new: str) -> str:
+    """Return the change of an image without its repository, if that stays. Services often share a tag."""
+    (before, _, old_tag), (after, _, new_tag) = old.rpartition(":"), new.rpartition(":")
+    is_retagged = before and before == after and "/" not in old_tag + new_tag
+    return f"tag {old_tag} -> {new_tag}" if is_retagged else f"{old} -> {new}"
+
+
+def _describe_move(names: Sequence[str], old: Sequence[str], new: Sequence[str]) -> str:
+    source, target = (summarize_hosts(hosts, MAX_HOSTS_LENGTH) for hosts in (old, new))
+    verb = "move" if names[1:] else "moves"
+    return f"{join_first_items(names, 5)} {verb} from {source} to {target}"
+
+
+def _leave_out_moves(project: ProjectPlan) -> Outcomes:
+    """Return the outcomes of a plan without the services that do nothing but move."""
+    changing = {name for (name, _), why in project.reasons.items() if why not in (NEW_HERE, OTHER_SHARE)}
+    moving = _find_moves(project).keys() - changing - project.new_images.keys()
+    updated = [name for name in project.outcomes.get("updated", ()) if name not in moving]
+    return {outcome: names for outcome, names in {**project.outcomes, "updated": updated}.items() if names}
+
+
+def _find_moves(project: ProjectPlan) -> dict[str, tuple[list[str], list[str]]]:
+    """Return the hosts that each service leaves, and those that it gets for them."""
+    before, moves = list_former_hosts(project.states), {}
+    for name, hosts in project.hosts.items():
+        former = before.get(name, [])
+        left, gained = [h for h in former if h not in hosts], [h for h in hosts if h not in former]
+        if left and gained:
+            moves[name] = left, gained
+    return moves
 
 
 def _render_reasons(project: ProjectPlan) -> Iterator[RenderableType]:
     pairs = dict.fromkeys(
-        (reason, name) for (name, _), reason in project.reasons.items() if reason not in (NEW_HERE, ADOPTED)
+        (reason, name)
+        for (name, _), reason in project.reasons.items()
+        if reason not in (NEW_HERE, ADOPTED) and name not in project.new_images
     )
     for reason, names in group_by_key(pairs).items():
         yield _render_list(f"  because {'each of ' if names[1:] else ''}{', '.join(names)} {reason}", "dim")
@@ -220,6 +269,8 @@ def placements_to_json(projects: Sequence[ProjectPlan]) -> list[JsonObject]:
             "detours": project.detours._asdict(),
             "holds": outlook_to_json(project.holds),
             "empty_hosts": project.empty_hosts.hosts,
+            "images": project.new_images,
+            "moves": {name: {"from": old, "to": new} for name, (old, new) in _find_moves(project).items()},
             "moved_tags": project.images.moved_tags,
             "updates": {
                 name: {"order": found.order, "why": found.why, "remedy": found.remedy}

@@ -26,7 +26,13 @@ def _list_deviating(history: History) -> list[str]:
 
 
 def _describe_changes(release: Release) -> str:
-    by_change = group_by_key((change, name) for name, change in release["changes"].items())
+    def name_images(service: str, change: str) -> str:
+        # The name is one of its settings.
+        others = [part for part in change.split(", ") if part not in ("image", "settings")]
+        names = release.get("images", {}).get(service)
+        return ", ".join((" -> ".join(names), *others)) if names else change
+
+    by_change = group_by_key((name_images(name, change), name) for name, change in release["changes"].items())
     return "; ".join(f"{', '.join(names)}: {change}" for change, names in by_change.items())
 
 

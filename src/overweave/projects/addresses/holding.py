@@ -19,11 +19,14 @@ from overweave.agent.model.holds import (
     ANSWERS,
     AWAY,
     BROKEN,
+    DECLINES,
     HOLD_SECONDS,
     LEASE_SECONDS,
     LISTENS,
+    LOADING,
     OTHER_PORTS,
     SOME_PORTS,
+    STALL_SECONDS,
     STARTING,
     UNANSWERED,
     UNCHECKED,
@@ -34,6 +37,7 @@ from overweave.agent.project.addresses.holders import NameKeeper, keep_names
 from overweave.agent.project.addresses.requests import lift_holds
 from overweave.agent.project.holds.quiet import await_quiet
 from overweave.agent.project.holds.servers import describe_servers, examine_servers
+from overweave.agent.project.holds.stalls import list_stalled_callers
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
@@ -46,12 +50,17 @@ from .decisions import AddressScope
 from .holds import EndedHold, Hold, get_ledger
 from .publish import publish_addresses
 
-PATIENCE = {ANSWERS: 0, LISTENS: 0.3, OTHER_PORTS: 3, SOME_PORTS: 10, UNCHECKED: 10}
+PATIENCE = {ANSWERS: 0, LISTENS: 0.3, OTHER_PORTS: 3, SOME_PORTS: 10, UNCHECKED: 10, DECLINES: 10}
 """After how many seconds in each state a hold ends. In any other, its callers would only get errors."""
-BOOTING = (STARTING, *PATIENCE)
-COMING = (*BOOTING, UNANSWERED)
+NEEDY, NEEDY_SECONDS = (SOME_PORTS, UNCHECKED, UNANSWERED, DECLINES, BROKEN), 3
+"""A service that listens and does not serve may need a call, as from an unsealer or its first worker. After
+so long in one of these states, the containers that are no proxies get through."""
+BOOTING = (STARTING, LOADING, *PATIENCE.keys() - {DECLINES})
+COMING = (*BOOTING, UNANSWERED, DECLINES)
 """The states of a service that is likely to answer by itself, and of one that may need another for that."""
-POLL_SECONDS, VISIT_PAUSE_SECONDS = 0.15, 0.5
+POLL_SECONDS, VISIT_PAUSE_SECONDS, STALL_PAUSE_SECONDS = 0.15, 0.5, 1
+BATCH_SERVICES = 5
+"""A host stops so many held services at once, so that each one's wait does not grow with the project."""
 LONGEST_DRAIN_SECONDS = 20
 """The callers who wait meanwhile would give up."""
 SPARE_SECONDS = 3
@@ -77,6 +86,21 @@ class HoldOrder:
 
     def keep_only(self, names: Collection[str]) -> HoldOrder:
         return replace(self, services=[held for held in self.services if held.name in names])
+
+
+def split_into_batches(services: Sequence[str]) -> list[Sequence[str]]:
+    """Return the groups in which a host stops some held services."""
+    return [services[first : first + BATCH_SERVICES] for first in range(0, len(services), BATCH_SERVICES)]
+
+
+def _open_for_needy(holds: Sequence[Hold]) -> bool:
+    """Open the holds of the services that may need a call. Return whether there were any."""
+    now = time.time()
+    closed = (hold for hold in holds if not hold.opened)
+    needy = [hold for hold in closed if hold.look.state in NEEDY and now - hold.since >= NEEDY_SECONDS]
+    for hold in needy:
+        hold.opened = now
+    return bool(needy)
 
 
 class Holding:
@@ -113,6 +137,8 @@ class Holding:
             holds += filter(None, found)
             ledger.scope, ledger.is_open = order.scope, ledger.is_open or bool(holds)
         if not (new := [hold for hold in holds if not hold.began]):
+            if holds:
+                self._publish()  # They may have let some callers through.
             return
         self._keep_names(host, new)
         for hold in new:
@@ -132,10 +158,11 @@ class Holding:
             if hold.service == held.name and host in hold.hosts and not hold.is_stopping:
                 hold.server["starts"].update(server["starts"])
                 hold.targets, hold.is_stopping = [*{*hold.targets, *held.targets}], True
+                hold.opened, hold.since, hold.is_awaited = 0, time.time(), True
                 return hold
         if not server["ports"]:
             return None
-        hold = Hold(held.name, host, held.targets, server, held.holds_ports, time.time() + HOLD_SECONDS)
+        hold = Hold(held.name, host, held.targets, server, held.holds_ports)
         self._ledger.standing.append(hold)
         return hold
 
@@ -174,12 +201,30 @@ class Holding:
             holds = [hold for hold in self._ledger.standing if hold.began]
             self._examine([hold for hold in holds if hold.next_look <= time.time()])
             now = time.time()
-            served = [h for h in holds if now - h.since >= PATIENCE.get(h.look.state, float("inf"))]
-            over = [hold for hold in holds if hold in served or hold.ends <= now]
-            if over or (holds and now - self._ledger.renewed > LEASE_SECONDS / 4):
-                self._note_ends(over, served)
+            due = [h for h in holds if now - h.since >= PATIENCE.get(h.look.state, float("inf"))]
+            over = [hold for hold in holds if hold in due or hold.ends <= now]
+            lasting = [hold for hold in holds if hold not in over]
+            has_news = _open_for_needy(lasting) | self._spare_stalled(lasting)
+            if over or has_news or (holds and now - self._ledger.renewed > LEASE_SECONDS / 4):
+                self._note_ends(over, [hold for hold in due if hold.look.state != DECLINES])
                 self._publish()
                 self._ledger.is_open = bool(self._ledger.standing)
+
+    def _spare_stalled(self, holds: Sequence[Hold]) -> bool:
+        """Take the callers whose other work stands still out of some holds. Return whether there were any."""
+        ledger, now = self._ledger, time.time()
+        old = [hold for hold in holds if now - hold.began > STALL_SECONDS]
+        if not old or now < ledger.next_stall_look:
+            return False
+        clients, ports = ledger.clients, sorted({port for hold in old for port in hold.server["ports"]})
+        answers = self._context.each(
+            clients,
+            lambda host: self.project.call(self._context, host, list_stalled_callers, clients[host], ports),
+        )
+        ledger.next_stall_look = time.time() + STALL_PAUSE_SECONDS
+        for hold in holds:
+            hold.stalled.update(*answers.values())
+        return any(answers.values())
 
     def _examine(self, holds: Sequence[Hold]) -> None:
         by_host = group_by_key((host, hold) for hold in holds for host in hold.hosts)
@@ -197,7 +242,7 @@ class Holding:
             look, host = min(looks, key=lambda pair: (pair[0].state == AWAY, pair[0].state not in PATIENCE))
             if look != hold.look:
                 hold.look, hold.look_host, hold.since = look, host, time.time()
-            if look.state in (UNANSWERED, BROKEN, UNCHECKED):
+            if look.state in (UNANSWERED, DECLINES, BROKEN, UNCHECKED, LOADING):
                 hold.next_look = time.time() + VISIT_PAUSE_SECONDS
 
     def _note_ends(self, holds: Collection[Hold], served: Collection[Hold] = ()) -> None:
@@ -207,6 +252,19 @@ class Holding:
             if hold.began:
                 end = min(time.time(), hold.ends)
                 ledger.ended.append(EndedHold(hold.service, hold.host, end - hold.began, end, hold in served))
+                ledger.freed[hold.service] = hold.opened or end
+
+    def measure_freedom(self, service: str) -> float:
+        """Return for how many seconds no hold has kept other containers from a service."""
+        standing = (
+            hold.opened or time.time() for hold in self._ledger.standing[:] if hold.service == service
+        )
+        return time.time() - max((self._ledger.freed.get(service, 0), *standing))
+
+    def disregard_services(self, services: Collection[str]) -> None:
+        """Let no later stop wait for the holds of some services, which may take long."""
+        for hold in self._ledger.standing[:]:
+            hold.is_awaited &= hold.service not in services
 
     def await_holds(
         self,
@@ -221,7 +279,7 @@ class Holding:
         began = time.monotonic()
 
         def list_started() -> list[Hold]:
-            started = (hold for hold in self._ledger.standing[:] if not hold.is_stopping)
+            started = (hold for hold in self._ledger.standing[:] if hold.is_awaited and not hold.is_stopping)
             return [hold for hold in started if not any((hold.service, at) in replaced for at in hold.hosts)]
 
         for hold in list_started():

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 from weakref import WeakKeyDictionary
 
-from overweave.agent.model.addresses import HOLD_PREFIX, Pin, get_home
-from overweave.agent.model.holds import HeldPort, HostHolds, Look, Server
+from overweave.agent.model.addresses import HOLD_PREFIX, Endpoint, Pin, get_home
+from overweave.agent.model.holds import HOLD_SECONDS, HeldPort, HostHolds, Look, Server
 from overweave.core.parallel import CancelFlag
 
 from .fleet import FleetAddresses
@@ -27,9 +27,12 @@ class Hold:
     seconds since the epoch.
 
     - ``holds_ports``: the callers of its published ports wait, too.
-    - ``ends``: when it ends at the latest. Until it has ``began``, only its names are looked after.
+    - ``began``: until then, only its names are looked after.
     - ``is_stopping``: its containers may still be the former ones.
     - ``look``: what was seen of it last, on the ``look_host``, and ``since`` when.
+    - ``opened``: since when only proxies and the callers of published ports wait; 0 while all do.
+    - ``stalled``: the IDs of the containers that don't wait, because that had stopped their other work.
+    - ``is_awaited``: the run's later stops wait for its service.
     """
 
     service: str
@@ -37,13 +40,24 @@ class Hold:
     targets: Sequence[str]
     server: Server
     holds_ports: bool
-    ends: float
     began: float = 0
     is_stopping: bool = True
     look: Look = field(default_factory=Look)
     look_host: str = ""
     since: float = 0
     next_look: float = 0
+    opened: float = 0
+    stalled: set[str] = field(default_factory=set)
+    is_awaited: bool = True
+
+    @property
+    def ends(self) -> float:
+        """When it ends at the latest."""
+        return self.began + HOLD_SECONDS
+
+    def covers(self, client: Endpoint) -> bool:
+        """Return whether a container's calls wait."""
+        return client["container"] not in self.stalled and bool(client["proxy"] or not self.opened)
 
     @property
     def hosts(self) -> set[str]:
@@ -72,6 +86,8 @@ class Ledger:
 
     - ``scope``: that of the step which has last begun one.
     - ``is_open``: some host may have one.
+    - ``clients``: the IDs of the containers that were last told to wait, by host.
+    - ``freed``: when each service's last hold has let other containers through.
     - ``renewed``: when the holds were last written.
     - ``last_start``: when the run has last started or stopped a service.
     """
@@ -82,6 +98,9 @@ class Ledger:
     scope: AddressScope | None = None
     is_open: bool = False
     is_watched: bool = False
+    clients: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    freed: dict[str, float] = field(default_factory=dict)
+    next_stall_look: float = 0
     renewed: float = 0
     last_start: float = 0
 
@@ -136,15 +155,16 @@ def compose_holds(
         wanted[hold.host]["published"] += (HeldPort(a, port, hold.ends - fleet.now) for a, port in published)
     for name, leases in networks.items():
         held = [
-            HeldPort(address, port, hold.ends - fleet.now)
+            (hold, HeldPort(address, port, hold.ends - fleet.now))
             for hold in holds
             for address in sorted({*_iter_addresses(leases, hold)})
             for port in hold.server["ports"]
         ]
         exempt = {(host, leases.project, hold.service) for hold in holds for host in hold.hosts}
         for host, client in fleet.iter_clients(name) if held else ():
-            if (host, client["project"], client["service"]) not in exempt:
-                wanted[host]["clients"].setdefault(client["container"], []).extend(held)
+            own = [port for hold, port in held if hold.covers(client)]
+            if own and (host, client["project"], client["service"]) not in exempt:
+                wanted[host]["clients"].setdefault(client["container"], []).extend(own)
     return wanted
 
 

@@ -61,9 +61,11 @@ def _publish(
     if not fleet.networks.keys() <= {*scope.fixed, *fleet.books.get(project.name, {})}:
         # A host that has only clients learns of a network from the book.
         fleet = _survey_hosts(context, project, fleet.networks.keys())
-    holds = get_ledger(context.cancel, project.name).standing[:]
+    ledger = get_ledger(context.cancel, project.name)
+    holds = ledger.standing[:]
     hide_held(fleet, project.name, holds)
     decided = AddressDecisions(fleet, project.name, scope, questions, holds=holds)
+    ledger.clients = {host: [*own["clients"]] for host, own in decided.holds.items() if own["clients"]}
 
     def write_to_host(host: str) -> None:
         project.call(

@@ -89,6 +89,7 @@ def _describe_version(kept: Bundle, name: str, adoptees: Sequence[Adoptee]) -> V
         files="",
         sources="",
         images={"": sorted({container.image_content for container in containers} - {""})},
+        image=kept.services[name].image,
         names=kept.list_images(),
         hosts=[adoptee.host for adoptee in adoptees],
         has_ended=all(container.state == "exited" for container in containers),

@@ -6,8 +6,10 @@ import contextlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
+from overweave.agent.model.releases import DRAIN, UNDRAIN
 from overweave.agent.project.data.census import compare_censuses
-from overweave.agent.project.readiness.waiting import describe_troubles
+from overweave.agent.project.readiness.problems import describe_troubles
+from overweave.agent.project.readiness.work import await_work, list_preparing
 from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, OverweaveError, Refused
 from overweave.core.findings import Finding
 from overweave.deploy.changes import apply_plan
@@ -16,13 +18,14 @@ from overweave.projects.data.stranded import Stranded, find_stranded
 from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.releases.history import find_history
 from overweave.projects.steps.one_offs import ReturnTags
-from overweave.projects.steps.services import StartServices
+from overweave.projects.steps.services import StartServices, choose_wait
 from overweave.projects.survey.facts import survey_host, survey_project
 from overweave.projects.survey.member_health import revise_health
 from overweave.projects.survey.remote import forget_programs
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.steps import Stage, make_plan
 
+from .held_releases import disregard_services
 from .model import Change
 from .networks import find_faults_below
 from .plan import ChangePlan
@@ -30,6 +33,8 @@ from .undo import Trouble, Undoing, for_undo
 
 Undo = Callable[[Change], Sequence[Finding]]
 """Runs a way back, and returns the errors for the files that it has left as they were."""
+Busy = Mapping[str, Mapping[str, str]]
+"""By host, the service of each container that may be at work."""
 DescribeStranded = Callable[[ChangePlan, Sequence[Stranded]], Iterable[str]]
 """Words the services that a failure has left between two hosts."""
 
@@ -124,20 +129,56 @@ def _undo_projects(
     for project in projects:
         try:
             moved = joint if project.is_joint else arrived[project.name]
-            lines += _undo_project(
-                partial(_decide_undo, session, planned.change, project, moved),
-                announce_and_undo,
-                partial(_find_troubles, session, project),
-            )
+            decide = partial(_decide_undo, session, planned.change, project, moved)
+            if (busy := _find_busy(session, planned.change, project)) and decide({}).change:
+                # What has failed must not stay down until they are done.
+                services = {name for own in busy.values() for name in own.values()}
+                disregard_services(session, project.name, services)
+                _undo_project(partial(decide, busy=services), announce_and_undo, lambda names: ())
+                _await_busy(session, project, busy, choose_wait(planned.change.instructions.timeout))
+            lines += _undo_project(decide, announce_and_undo, partial(_find_troubles, session, project))
         except Interrupted:
             raise
         except OverweaveError as e:
             lines += (f"{project.name} could not be returned to its former release:", *str(e).splitlines())
+            lines += _describe_stopped(session, project)
     if (mark := planned.change.mark) and (mark.drain or mark.former):
         lines.append(
             f"{mark.host} stays marked as drained, until `overweave drain {mark.host} --undo` succeeds"
         )
     return lines
+
+
+def _list_former_ids(project: ProjectPlan) -> list[str]:
+    return [container.id for state in project.states.values() for container in state.containers]
+
+
+def _find_busy(session: Session, failed: Change, project: ProjectPlan) -> Busy:
+    """Ask the hosts for the run's containers that may be at work, as when another one has failed first."""
+    if failed.cause.kind in (DRAIN, UNDRAIN) or not any(
+        state.containers for state in project.states.values()
+    ):
+        return {}
+    services, former = sorted(project.started), _list_former_ids(project)
+    answers = session.each(
+        {host for _, host in project.reasons},
+        lambda host: project.bundle.remote.call(session, host, list_preparing, services, former),
+    )
+    return {host: own for host, own in answers.all().items() if own}
+
+
+def _await_busy(session: Session, project: ProjectPlan, busy: Busy, seconds: float) -> None:
+    remote = project.bundle.remote
+    session.each(busy, lambda host: remote.call(session, host, await_work, [*busy[host]], seconds)).all()
+
+
+def _describe_stopped(session: Session, project: ProjectPlan) -> list[str]:
+    """Return a line for each service that ran before a change, and runs nowhere after its failed way back."""
+    with contextlib.suppress(OverweaveError):
+        states = survey_project(session, project.name).values()
+        ran = (name for name in sorted(project.started) if any(s.runs(name) for s in project.states.values()))
+        return [f"{name} is stopped" for name in ran if not any(state.runs(name) for state in states)]
+    return []
 
 
 def _decide_undo(
@@ -146,18 +187,19 @@ def _decide_undo(
     project: ProjectPlan,
     arrived: Collection[str],
     refused: Mapping[str, str],
+    busy: Collection[str] = (),
 ) -> Undoing:
     """Ask the hosts what a project and the files of its services are like now, and return the way back."""
     states = revise_health(session, project.name, survey_project(session, project.name), project.members)
     unfinished, remote = find_history(states)["unfinished"], project.bundle.remote
     hosts = [host for host, state in states.items() if state.record["started"].keys() & unfinished]
     comparisons = session.each(hosts, lambda host: remote.call(session, host, compare_censuses, unfinished))
-    return for_undo(failed, project, states, arrived, comparisons.all(), refused)
+    return for_undo(failed, project, states, arrived, comparisons.all(), refused, busy)
 
 
 def _find_troubles(session: Session, project: ProjectPlan, services: Collection[str]) -> list[Trouble]:
     """Look at the containers that a way back has given some services."""
-    former = [container.id for state in project.states.values() for container in state.containers]
+    former = _list_former_ids(project)
     answers = session.each(
         [host for host, state in project.states.items() if services and state.machine],
         lambda host: project.bundle.remote.call(session, host, describe_troubles, [*services], former),

@@ -46,6 +46,12 @@ def await_held_services(session: Session, projects: Iterable[str], seconds: floa
         holding.await_holds(COMING, seconds)
 
 
+def disregard_services(session: Session, project: str, services: Collection[str]) -> None:
+    """Let an undo go on without waiting for the holds of some services."""
+    for holding in _list_holdings(session, [project]):
+        holding.disregard_services(services)
+
+
 def require_held_services(visits: ReleaseVisits, watch_containers: Callable[[], None]) -> None:
     """Wait until the held services of a release answer, and end their holds, which visits could not pass.
     Raises the failure of one that is broken; its callers then wait for the undo, too."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Set
 from typing import NamedTuple
 
+from overweave.agent.model.data_keys import describe_path
 from overweave.agent.model.releases import ROLLBACK, UP
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
@@ -12,7 +13,7 @@ from overweave.projects.planning.model import ProjectPlan
 from overweave.projects.reading.kept_data import KeptData, find_kept_data, list_own
 from overweave.projects.releases.history import find_history, get_attempt
 from overweave.projects.releases.moves import list_former_hosts
-from overweave.projects.survey.facts import States
+from overweave.projects.survey.facts import HostState, States
 
 Comparisons = Mapping[str, Mapping[str, str]]
 """The answer of `compare_censuses`, by host."""
@@ -61,7 +62,7 @@ def judge_returns(
     ties = [
         Tie(name, data.service, "its network namespace") for name in upgraded for data in kept.get(name, ())
     ]
-    ties += _list_data_ties(project, states, comparisons)
+    ties += (*_list_data_ties(project, states, comparisons), *_list_code_ties(project, states))
     return Returns(upgraded, add_tied(staying, ties), ties)
 
 
@@ -78,9 +79,9 @@ def add_tied(staying: Mapping[str, str], ties: Collection[Tie]) -> dict[str, str
 
 
 def _list_data_ties(project: ProjectPlan, states: States, comparisons: Comparisons) -> Iterator[Tie]:
-    """Yield the services with a new image that mount what another such one writes to. Their own census does
+    """Yield the services with new code that mount what another such one writes to. Their own census does
     not show what that has written before they were replaced."""
-    services, hosts = project.bundle.services, locate_new_images(states)
+    services, hosts = project.bundle.services, locate_new_code(states)
     compared = {name for found in comparisons.values() for name in found}
     bound = {n for n in hosts.keys() & services if n in compared or not services[n].update.may_go_back}
     kept = find_kept_data(project.states, project.bundle, hosts=project.hosts)
@@ -90,12 +91,30 @@ def _list_data_ties(project: ProjectPlan, states: States, comparisons: Compariso
                 yield Tie(name, data.service, data.what)
 
 
-def locate_new_images(states: States) -> dict[str, set[str]]:
-    """Return the hosts on which each service has started with another image than that of the release."""
+def _list_code_ties(project: ProjectPlan, states: States) -> Iterator[Tie]:
+    """Yield the services that mount shipped files of one with new code. Their way back would give it the
+    old."""
+    services = project.bundle.services
+    shipped = group_by_key(
+        (m.path, name) for name, own in services.items() for m in own.mounts.values() if m.scope
+    )
+    for path, names in shipped.items():
+        holders = (name for name in names if any(_has_other_code(state, name) for state in states.values()))
+        for holder in holders if project.rereading >= {*names} else ():
+            yield from (Tie(name, holder, describe_path(path)) for name in names)
+
+
+def _has_other_code(state: HostState, service: str) -> bool:
+    return bool((last := state.record["started"].get(service)) and last.get("has_other_code"))
+
+
+def locate_new_code(states: States) -> dict[str, set[str]]:
+    """Return the hosts on which each service has started with other code than that of the release."""
     released, hosts = find_history(states)["running"], dict[str, set[str]]()
     for host, state in states.items():
         for c in (c for c in state.containers if c.state != "created"):
-            if c.service not in released or c.image_content not in released[c.service]["images"].get("", ()):
+            images = released[c.service]["images"].get("", ()) if c.service in released else ()
+            if c.image_content not in images or _has_other_code(state, c.service):
                 hosts.setdefault(c.service, set()).add(host)
     return hosts
 
@@ -123,10 +142,10 @@ def _find_reason(project: ProjectPlan, states: States, comparisons: Comparisons,
         images = {c.image_content for c in state.list_containers(name) if c.state != "created"}
         if images and host not in former and name not in project.moving:
             return f"it has data on {host} now, too"
-        if images and images <= {*version["images"].get("", ())}:
+        if images and images <= {*version["images"].get("", ())} and not _has_other_code(state, name):
             continue
         if change := comparisons.get(host, {}).get(name):
             return f"{to_safe_line(change, 300)} on {host}"
         if images and name not in comparisons.get(host, {}) and not service.update.may_go_back:
-            return "its new image may have changed its data"
+            return "its new version may have changed its data"
     return ""

@@ -24,7 +24,7 @@ from overweave.projects.steps.members import describe_members
 from overweave.projects.survey.facts import States, find_placement
 
 from .model import Change, Destination, Instructions, Kept, Networks
-from .returns import Comparisons, Returns, add_tied, judge_returns, list_replaced, locate_new_images
+from .returns import Comparisons, Returns, add_tied, judge_returns, list_replaced, locate_new_code
 
 BROKEN = "is still broken"
 AT_WORK = "it is still at work, and a stop might leave data half changed"
@@ -69,10 +69,12 @@ def for_undo(
     arrived: Collection[str],
     comparisons: Comparisons,
     refused: Mapping[str, str],
+    busy: Collection[str] = (),
 ) -> Undoing:
     """Return the way back from a change whose plan for a project has left the hosts in these states. The
     ``arrived`` services have started on the data that has moved, and the ``refused`` ones stay for a reason
-    that an earlier try has shown."""
+    that an earlier try has shown. The ``busy`` ones may be at work, and stay with the data that they
+    reach."""
     name, before, history = project.name, project.states, find_history(states)
     has_run = any(state.has_record for state in before.values()) and not find_placement(before)["is_down"]
     has_run = has_run or bool(project.adoption)
@@ -97,7 +99,9 @@ def for_undo(
     # A move changes no version. If a service has written on its new host, the data's rules keep it there.
     is_move = failed.cause.kind in (DRAIN, UNDRAIN)
     returns = Returns() if is_move else judge_returns(project, states, comparisons, replaced)
-    working = dict.fromkeys(_list_working(states) & replaced, AT_WORK)
+    working = dict.fromkeys({*busy, *(_list_working(states) & replaced)}, AT_WORK)
+    reached = (pair for pair in _pair_with_keepers(project, states, working) if pair[1] in project.started)
+    working = {keeper: f"{name} may be at work on its data" for name, keeper in reached} | working
     staying = {} if is_move else add_tied({**refused, **returns.staying, **working}, returns.ties)
     while spared := _find_spared_members(project, states, staying, replaced_members):
         staying |= {service: f"its cluster lacks {lacking}" for service, lacking in spared.items()}
@@ -146,24 +150,29 @@ def _list_working(states: States) -> set[str]:
     }
 
 
+def _pair_with_keepers(project: ProjectPlan, states: States, names: Collection[str]) -> list[tuple[str, str]]:
+    """Return some services, each with the others that have data and that it may call."""
+    services = project.bundle.services
+    keepers = list_present_keepers(states) & services.keys()
+    return [
+        (name, keeper)
+        for name in services.keys() & names
+        for keeper in keepers - {name}
+        if {*services[name].networks} & {*services[keeper].networks}
+        and name not in services[keeper].dependencies
+    ]
+
+
 def _describe_migrations(project: ProjectPlan, states: States, back: Collection[str]) -> Iterator[str]:
-    """Yield the warning for the services that go ``back`` after another image of theirs could reach a service
-    with data."""
-    services, started = project.bundle.services, locate_new_images(states)
+    """Yield the warning for the services that go ``back`` after another version of theirs could reach a
+    service with data."""
     # The containers of a failed rollout are gone by now.
-    ran = {name for name in services.keys() & back if name in started or _has_other_image(project, name)}
-    # Those that go back themselves have had their files compared.
-    keepers = list_present_keepers(states) & services.keys() - ran
-    pairs = [(n, k) for n in ran for k in keepers if {*services[n].networks} & {*services[k].networks}]
-    if pairs:
+    changed = {
+        name for outcome in ("built", "started", "updated") for name in project.outcomes.get(outcome, ())
+    }
+    if pairs := _pair_with_keepers(project, states, {*changed, *locate_new_code(states)}.intersection(back)):
         callers, reached = (join_first_items(sorted({*names}), 5) for names in zip(*pairs, strict=True))
-        yield f"another image of {callers} has run beside {reached}, and no migration is undone"
-
-
-def _has_other_image(project: ProjectPlan, service: str) -> bool:
-    """Return whether a run has built a service's image, or has given it another name."""
-    names = {c.image for state in project.states.values() for c in state.list_containers(service)}
-    return service in project.outcomes.get("built", ()) or project.bundle.services[service].image not in names
+        yield f"another version of {callers} has run beside {reached}, and no migration is undone"
 
 
 def _describe_secrets(project: ProjectPlan, back: Collection[str]) -> Iterator[str]:

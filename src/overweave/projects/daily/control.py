@@ -14,7 +14,7 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.fleet.session import Session
 from overweave.projects.addresses.decisions import AddressScope
-from overweave.projects.addresses.holding import COMING, Holding, HoldOrder
+from overweave.projects.addresses.holding import COMING, Holding, HoldOrder, split_into_batches
 from overweave.projects.addresses.publish import publish_addresses
 from overweave.projects.planning.holds import choose_hold
 from overweave.projects.planning.intent import DRAIN_SECONDS
@@ -284,7 +284,12 @@ class _StartPlanner:
         )
         for turn in turns.values():
             by_host = group_by_key(turn).items()
-            yield _make_stage([self._make_start(names, host, self.seconds) for host, names in by_host])
+            batches = (
+                (host, batch)
+                for host, names in by_host
+                for batch in (split_into_batches(names) if self.restarts else [names])
+            )
+            yield _make_stage([self._make_start([*names], host, self.seconds) for host, names in batches])
 
     def plan_set(
         self, chosen: Sequence[Member], found: SetHealth, listening: Sequence[str]

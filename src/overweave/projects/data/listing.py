@@ -41,7 +41,7 @@ STATE_NAMES = {
 LAST_TRACE = "it is a part of data that was given up since, and may be the best that is left of that"
 MOVE_UNFINISHED = "a move is unfinished"
 ONLY_COPY = "the data in use was not copied from it"
-ONLY_RESCUE = "no container has these files any more"
+ONLY_RESCUE = "it may be all that is left of these files"
 REPLACED_FILES = "it has the host's own files, as they were before `up` replaced them"
 
 

@@ -20,7 +20,10 @@ class Source(NamedTuple):
 def find_kept_tag(state: HostState, need: Need) -> str:
     """Return the second tag under which a host has a service's image; "" if it has none."""
     image, tag = state.record["kept_images"].get(need.service, ["", ""])
-    is_same = need.runs and normalise_image_name(image) == normalise_image_name(need.image)
+    version = state.record["history"]["running"].get(need.service)
+    # After `rollback --keep-settings`, it may be the image of another name.
+    names = {image, need.image, version.get("image", "") if version else ""} - {""}
+    is_same = need.runs and len({*map(normalise_image_name, names)}) == 1
     return tag if is_same and state.get_image(tag).id else ""
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence, Set
 from dataclasses import field
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -63,6 +63,8 @@ class ProjectPlan:
     - ``members``: the project's sets, and ``sets`` what the run does to each.
     - ``in_turns``: the updated services whose containers, or whose fellow members, don't all stop at once.
     - ``endangered``: each service and host with containers that the run may remove, and Compose would not.
+    - ``rereading``: the services that see a changed file.
+    - ``new_images``: the name of the former image and of the next, for each service that gets another.
     - ``is_spread``: `--spread` has chosen the places.
     - ``adoption``: of the services that plain Compose has started.
     """
@@ -103,6 +105,8 @@ class ProjectPlan:
     sets: Sequence[SetChange] = field(default=(), repr=False)
     in_turns: Collection[str] = ()
     endangered: Collection[tuple[str, str]] = ()
+    rereading: Set[str] = frozenset()
+    new_images: Mapping[str, tuple[str, str]] = field(default_factory=dict)
 
     @property
     def name(self) -> str:

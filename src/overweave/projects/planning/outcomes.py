@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from shlex import quote
 from typing import NamedTuple
 
 from overweave.agent.model.data_keys import describe_path
 from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.placement import ADOPTED_SETTINGS, Deployment
+from overweave.agent.model.releases import TAG_REPOSITORY
+from overweave.agent.model.shapes import shorten_image_name
 from overweave.agent.model.shipping import (
     CONTROL,
     HOLD,
@@ -24,9 +26,11 @@ from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count, format_time, join_first_items
 from overweave.projects.reading.model import JOB_CONDITION, Bundle
+from overweave.projects.releases.history import find_history
 from overweave.projects.shipping.shipment import Shipment
 from overweave.projects.survey.facts import States
 
+from .decisions import Decisions
 from .mending import UNCONFIRMED
 from .starts import ADOPTED, Starts
 
@@ -163,6 +167,22 @@ def find_changed_attachments(
             if any(is_within(path, shipment.follow_links(shipment.locate(source))) for path in written):
                 changed.add(describe_path(source))
     return sorted(changed)
+
+
+def find_new_images(decided: Decisions, starting: Collection[str]) -> dict[str, tuple[str, str]]:
+    """Return the name of the present image and of the next, for the ``starting`` services that get
+    another."""
+    history, target, found = find_history(decided.states), decided.intent.target, {}
+    for name in sorted(starting):
+        containers = (c for state in decided.states.values() for c in state.list_containers(name))
+        # A container of a rollback may have a tag of ours, and that of an unfinished run is in no release.
+        version = None if name in history["unfinished"] else history["running"].get(name)
+        old = (version and version.get("image")) or next((c.image for c in containers), "")
+        new = (target and target.versions[name].get("image")) or decided.bundle.services[name].image
+        is_named = old and not old.startswith(("sha256:", TAG_REPOSITORY))
+        if is_named and shorten_image_name(old) != shorten_image_name(new):
+            found[name] = old, new
+    return found
 
 
 def find_last_deployment(states: States) -> Deployment | None:

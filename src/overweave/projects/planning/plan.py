@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from overweave.agent.model.mount_paths import get_relocated_paths
 from overweave.agent.model.placement import Deployment, Placement
 from overweave.agent.model.releases import DRAIN
 from overweave.core.errors import Refused, collect_refusals, raise_refusals
@@ -42,6 +43,7 @@ from .outcomes import (
     find_changed_attachments,
     find_changed_variables,
     find_last_deployment,
+    find_new_images,
     list_host_files,
     list_outcomes,
 )
@@ -141,6 +143,8 @@ class _ProjectPlanner:
             sets=self._sets,
             in_turns={name for name in strategies if self._updates.stops_in_turns(name)},
             endangered={*list_vacated(decided), *filter(self._may_be_replaced, touched)},
+            rereading={name for names in self._files.affected.values() for name in names},
+            new_images=find_new_images(decided, {name for name, _ in touched}),
             guesses=self._list_guesses(),
             notes=[
                 *self._list_notes(placement),
@@ -360,11 +364,11 @@ class _ProjectPlanner:
             if name not in bundle.services and name not in decided.dropped:
                 yield f"{name} on {host} is no active service: --remove-orphans removes it"
         if adopted := sorted({host for (_, host), reason in self._starts.items() if reason == ADOPTED}):
+            is_mounted = any(get_relocated_paths(states[host].record).keys() - {"~"} for host in adopted)
             yield (
                 f"from now on, use Compose in {self.packer.shipments[adopted[0]].folder} on "
-                f"{', '.join(adopted)}. In the former folder it would start all services. Keep that folder "
-                "if containers mount files from it"
-            )
+                f"{', '.join(adopted)}. In the former folder it would start all services"
+            ) + ". Keep that folder: it is still mounted" * is_mounted
         yield from describe_containers(states, self._starts)
         yield from describe_abandonment(find_placement(states), placement, decided.intent.away)
 

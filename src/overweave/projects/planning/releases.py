@@ -150,5 +150,6 @@ def _describe_subjects(decided: Decisions, part: Bundle, shipments: Mapping[str,
         names=part.list_images(),
         sources={name: part.digest_sources(name) for name in part.services},
         volumes={name: part.digest_volumes(name) for name in part.services},
+        image_names={name: service.image for name, service in part.services.items()},
         shipments=shipments,
     )

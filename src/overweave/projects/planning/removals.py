@@ -126,5 +126,11 @@ def settle_updates(decided: Decisions) -> Iterator[Step]:
     for host, state in decided.states.items():
         if names := sorted({*state.record["journal"], *list_leftovers(state)}):
             yield SettleUpdates(
-                host, "an update was cut off", remote, names, drain, list_copied(decided.bundle)
+                host,
+                "an update was cut off",
+                remote,
+                names,
+                drain,
+                list_copied(decided.bundle),
+                decided.intent.seconds,
             )

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 
 from overweave.agent.model.placement import Deployment
 from overweave.agent.model.releases import UNDO
-from overweave.agent.project.readiness.waiting import Expectation
+from overweave.agent.project.readiness.problems import Expectation
 from overweave.agent.project.services.keeping import KeepingOrder
 from overweave.core.grouping import group_by_key
 from overweave.projects.addresses.decisions import AddressScope
+from overweave.projects.addresses.holding import split_into_batches
 from overweave.projects.reading.model import HEALTH_CONDITION, JOB_CONDITION
 from overweave.projects.reading.updates import START_FIRST
 from overweave.projects.steps.members import Member
@@ -21,6 +22,7 @@ from overweave.projects.steps.services import (
     Pause,
     RevisitServices,
     StartServices,
+    StopUnlessChanged,
     list_container_ids,
     list_copied,
 )
@@ -139,12 +141,44 @@ class StartPlanner:
         ``later`` services and hosts have yet to get their turns."""
         steps: list[Step] = []
         for host, names in group_by_key(turn.pairs).items():
-            steps += self.files.copy_mounted_files(host, names)
-            if due := [name for name in names if self.starts[name, host] != UNCONFIRMED]:
-                steps.append(self._start(host, due, [name for name, at in later if at == host]))
+            for batch in self._list_batches(host, names):
+                steps += self._stop_compared(host, batch)
+                steps += self.files.copy_mounted_files(host, batch)
+                if due := [name for name in batch if self.starts[name, host] != UNCONFIRMED]:
+                    steps.append(self._start(host, due, [name for name, at in later if at == host]))
         awaited = self._awaited - self._newcomers
         steps += self._await((pair for pair in turn.pairs if pair in awaited), pilots)
         return Stage(" + ".join(dict.fromkeys(name for _, name in turn.pairs)), tuple(steps))
+
+    def _list_batches(self, host: str, names: Sequence[str]) -> list[list[str]]:
+        """Return the groups in which a host starts the services of a turn, with only a few servers that stop
+        first in each. Those may need a new service, so that comes first, and the rollouts come last."""
+        members = {name for found in self.updates.sets for name in found.services}
+        rolled = {name for name in names if self.updates.rolls(name, host)}
+        stopping = [
+            name
+            for name in names
+            if name in self.states[host].listening and name not in members | rolled
+            if self.starts[name, host] != UNCONFIRMED and (name, host) not in self.spared
+        ]
+        batches = split_into_batches(stopping) or [()]
+        numbers = {name: number for number, batch in enumerate(batches) for name in batch}
+        numbers |= dict.fromkeys(rolled - members, len(batches) - 1)
+        return [[name for name in names if numbers.get(name, 0) == number] for number in range(len(batches))]
+
+    def _list_compared(self, names: Iterable[str]) -> list[str]:
+        """Return the services that go back after a failure only if their data is unchanged."""
+        return [
+            n for n in names if n in self.decided.kept_data and not self.bundle.services[n].update.may_go_back
+        ]
+
+    def _stop_compared(self, host: str, names: Sequence[str]) -> Iterator[Step]:
+        """Yield the step of an undo that comes before the former files return, which may be code."""
+        affected = [name for name in self._list_compared(names) if name in self.files.affected[host]]
+        if self.intent.cause.kind == UNDO and (running := self.states[host].list_running(affected)):
+            yield StopUnlessChanged(
+                host, "the former files may be code", self.bundle.remote, affected, running
+            )
 
     def _plan_delay(self, turn: Turn) -> Stage:
         bundle = self.bundle
@@ -197,9 +231,7 @@ class StartPlanner:
                 replicas={name: services[name].replicas for name in names},
                 overlapping=[name for name in names if services[name].update.order == START_FIRST],
                 returning=self._list_returning(host, names),
-                compared=[
-                    n for n in names if n in self.decided.kept_data and not services[n].update.may_go_back
-                ],
+                compared=self._list_compared(names),
                 is_undo=self.intent.cause.kind == UNDO,
             ),
             data=self.data.list_keys(*names),

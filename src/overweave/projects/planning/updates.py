@@ -7,7 +7,7 @@ from functools import cached_property
 from itertools import dropwhile
 
 from overweave.agent.model.needs import AWAITED, JOB, SERVER
-from overweave.agent.project.readiness.waiting import Expectation
+from overweave.agent.project.readiness.problems import Expectation
 from overweave.agent.project.services.replacement import RolloutOrder
 from overweave.projects.addresses.promises import Demand
 from overweave.projects.reading.kept_data import list_own

@@ -15,6 +15,7 @@ from overweave.agent.model.releases import (
     Origin,
     Release,
     Version,
+    compare_image_names,
     compare_versions,
     describe_change,
     list_lineage,
@@ -82,9 +83,9 @@ def add_release(
 ) -> History:
     """Return the history after an `up` that has left these versions running."""
     history = deepcopy(history)
-    if changes := compare_versions(history["running"], running):
+    if compare_versions(history["running"], running):
         _name_running_versions(history, author)
-        _append_release(history, running, changes, author)
+        _append_release(history, history["running"], running, author)
     for release in list_lineage(history)[:1]:
         if not compare_versions(release["versions"], running):
             # A service may have moved, and only the new snapshot is on its present host.
@@ -106,7 +107,7 @@ def add_adopted_versions(history: History, versions: dict[str, Version], author:
 
 
 def _append_release(
-    history: History, versions: dict[str, Version], changes: dict[str, str], author: Author
+    history: History, former: Mapping[str, Version], versions: dict[str, Version], author: Author
 ) -> None:
     number = max((release["number"] for release in history["releases"]), default=0) + 1
     history["releases"].append(
@@ -115,7 +116,8 @@ def _append_release(
             time=author.time,
             who=author.who,
             commit=author.commit,
-            changes=changes,
+            changes=compare_versions(former, versions),
+            images=compare_image_names(former, versions),
             versions=versions,
             before=history["current"],
             is_rolled_back=False,
@@ -128,14 +130,14 @@ def _name_running_versions(history: History, author: Author) -> None:
     """Make what runs the current release, if single services have left that. Otherwise, a rollback would
     bring back the versions that they were rid of."""
     lineage, running = list_lineage(history), history["running"]
-    if not lineage or not (changes := compare_versions(lineage[0]["versions"], running)):
+    if not lineage or not compare_versions(lineage[0]["versions"], running):
         return
     if same := [release for release in lineage if not compare_versions(release["versions"], running)]:
         _make_current(history, same[0]["number"])
         return
     lineage[0]["is_rolled_back"] = True
     history["current"] = lineage[0]["before"]
-    _append_release(history, running, changes, author._replace(commit=""))
+    _append_release(history, lineage[0]["versions"], running, author._replace(commit=""))
 
 
 def _prune_releases(history: History) -> list[Release]:
@@ -206,21 +208,23 @@ def choose_images(project: str, history: History, services: Sequence[str], numbe
         )
 
     releases = [r for r in history["releases"] if r["number"] == number] if number else list_lineage(history)
-    others: list[dict[str, list[str]]] = [{} for _ in releases]
+    others: list[dict[str, Version]] = [{} for _ in releases]
     for name in running.keys() & (services or running):
         present = running[name]["images"].get("")
         images = [r["versions"][name]["images"].get("") if name in r["versions"] else None for r in releases]
         # An earlier rollback may have left the current release, and what it has taken back stays away.
         for index in range(images.index(present) if present in images else 0, len(images)):
             if (image := images[index]) and image != present:
-                others[index][name] = image
+                others[index][name] = releases[index]["versions"][name]
     if not (found := next(filter(None, others), None)):
         whose = f" of {', '.join(services)}" if services else ""
         raise _refuse_missing(
             project, f"has no {'release with another' if number else 'earlier'} image{whose}"
         )
     versions = {
-        name: running[name] | {"images": running[name]["images"] | {"": found[name]}} for name in found
+        name: running[name]
+        | {"images": running[name]["images"] | {"": old["images"][""]}, "image": old.get("image", "")}
+        for name, old in found.items()
     }
     return Target(history["current"], running | versions)
 

@@ -37,7 +37,7 @@ class Subjects:
     """The services of which a snapshot is taken.
 
     - ``mounted``: the images that each one mounts; ``names`` has all the project's images.
-    - ``sources``, ``volumes``: each one's `Version.sources` and `Version.volumes`.
+    - ``sources``, ``volumes``, ``image_names``: each one's `Version.sources`, `volumes` and `image`.
     - ``shipments``: each host's files, if they are not those that it has in the project's folder.
     """
 
@@ -47,6 +47,7 @@ class Subjects:
     sources: Mapping[str, str] = field(default_factory=dict)
     shipments: Mapping[str, Shipment] = field(default_factory=dict)
     volumes: Mapping[str, str] = field(default_factory=dict)
+    image_names: Mapping[str, str] = field(default_factory=dict)
 
 
 def _choose_snapshot_number(history: History) -> int:
@@ -93,6 +94,7 @@ class ReleaseStep(ProjectStep):
                     files=parts["files"],
                     sources=subjects.sources.get(name, ""),
                     volumes=subjects.volumes.get(name, ""),
+                    image=subjects.image_names.get(name, ""),
                     images={},
                     names=list(subjects.names),
                     hosts=[],

@@ -5,17 +5,21 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.addresses import Question
 from overweave.agent.model.data_keys import describe_data
+from overweave.agent.model.holds import WAS_HELD
 from overweave.agent.model.needs import Inputs
 from overweave.agent.model.placement import Deployment, Started
 from overweave.agent.project.containers.written_files import Copied
 from overweave.agent.project.readiness.crash_loops import IS_ANY_STARTING
 from overweave.agent.project.readiness.members import describe_readiness
-from overweave.agent.project.readiness.waiting import Expectation, Sighting, await_services
+from overweave.agent.project.readiness.problems import Expectation
+from overweave.agent.project.readiness.waiting import Sighting, await_services
 from overweave.agent.project.readiness.watching import watch_services
+from overweave.agent.project.services.downgrades import stop_unless_changed
 from overweave.agent.project.services.hooks import Hook, read_stop_hooks
 from overweave.agent.project.services.keeping import KeepingOrder
 from overweave.agent.project.services.replacement import RolloutOrder, settle_updates
@@ -143,11 +147,11 @@ class StartServices(ServiceStep):
             for name, (settings, content, variables) in self.digests.items()
         }
 
-        def answer(question: Question | list[str] | str) -> object:
+        def answer(question: Any) -> object:
             if isinstance(question, list):
                 return begin_holds(question)
-            if question == IS_ANY_STARTING:
-                return self.lookout.is_starting_elsewhere(context, self.host)
+            if question == IS_ANY_STARTING or WAS_HELD in question:
+                return self.lookout.answer(context, self.host, question)
             if isinstance(question, str):
                 return self.standby and self.standby.answer(question)
             return publish_addresses(context, self.project, self.addresses, question)
@@ -238,10 +242,16 @@ class Lookout:
         """Look at a host's containers, for as long as they are still to be watched. Raises their failure."""
         arguments = self.sightings[host], self.expectations, self.seconds
         with self.project.open(context, host, watch_services, *arguments) as request:
-            self.sightings[host] = request.await_answer(lambda _: self.is_starting_elsewhere(context, host))
+            self.sightings[host] = request.await_answer(partial(self.answer, context, host))
 
-    def is_starting_elsewhere(self, context: StepContext, host: str) -> bool:
-        """Answer a host's `IS_ANY_STARTING`. Another host that does not answer excuses no crash."""
+    def answer(self, context: StepContext, host: str, question: str | dict[str, str]) -> float | bool:
+        """Answer a host that is about to give a container up: `WAS_HELD`, or `IS_ANY_STARTING`."""
+        if isinstance(question, dict):
+            return Holding(context, self.project).measure_freedom(question[WAS_HELD])
+        return self._is_starting_elsewhere(context, host)
+
+    def _is_starting_elsewhere(self, context: StepContext, host: str) -> bool:
+        """Return whether another host has a long start. One that does not answer excuses no crash."""
         reports = run_parallel(
             self.starts.keys() - {host},
             lambda other: self.project.call(context, other, describe_readiness, self.starts[other]),
@@ -279,7 +289,7 @@ class AwaitServices(ProjectStep):
             self.project.open(context, self.host, await_services, *arguments) as request,
             watch_data_hosts(context, {*self.lookout.data_hosts} - {self.host}, request.abort),
         ):
-            sightings = request.await_answer(lambda _: self.lookout.is_starting_elsewhere(context, self.host))
+            sightings = request.await_answer(partial(self.lookout.answer, context, self.host))
         if self.addresses:
             publish_addresses(context, self.project, self.addresses, Question(claims=[], leaving=[]))
         self.lookout.sightings.setdefault(self.host, []).extend(sightings)
@@ -318,13 +328,16 @@ class SettleUpdates(ProjectStep):
     services: Sequence[str]
     drain: float
     copied: Copied = field(repr=False)
+    seconds: float
 
     def __str__(self) -> str:
         return f"remove the surplus containers of {', '.join(self.services)}"
 
     def run(self, context: StepContext) -> None:
         scope = AddressScope(seconds=self.drain)
-        call_with_addresses(self, context, scope, settle_updates, drain=self.drain, copied=self.copied)
+        call_with_addresses(
+            self, context, scope, settle_updates, drain=self.drain, copied=self.copied, seconds=self.seconds
+        )
 
 
 @frozen
@@ -338,6 +351,16 @@ class StopServices(ServiceStep):
         with self._hold_callers(context) as begin_holds:
             begin_holds(self.services)
             self._call(context, stop_services, services=self.services)
+
+
+@frozen
+class StopUnlessChanged(StopServices):
+    """Stop the containers of a failed release. If that shows a change of their data, start them, and fail."""
+
+    def run(self, context: StepContext) -> None:
+        with self._hold_callers(context) as begin_holds:
+            begin_holds(self.services)
+            call_with_addresses(self, context, AddressScope(), stop_unless_changed, services=self.services)
 
 
 @frozen

@@ -140,13 +140,13 @@ class Pinner:
             return
         record, before = self._project.record, self._project.record["outdated"]
         record["outdated"] = sorted({*before, *(get_label(entry, "service") for entry in entries)})
-        self._project.save_record()
+        self._project.save_record_if_possible()
         for entry in entries:
             details = self._project.engine.get(f"/containers/{entry['Id']}/json")
             for network, pin in pins[entry["Id"]].items():
                 self._reconnect_endpoint(details, network, pin)
         record["outdated"] = before
-        self._project.save_record()
+        self._project.save_record_if_possible()
 
     def _reconnect_endpoint(self, container: Any, network: str, pin: Pin | None) -> None:
         endpoint, name = list_endpoints(container)[network], container["Name"].lstrip("/")

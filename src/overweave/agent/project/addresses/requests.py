@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.linux.conntrack import ConntrackEntry, delete_stale_connections
-from overweave.agent.linux.holds import hold_calls, hold_published, read_holds
+from overweave.agent.linux.holds import has_overflowed, hold_calls, hold_published, read_holds
 from overweave.agent.linux.namespaces import enter_namespace
 from overweave.agent.linux.translations import (
     read_detours,
@@ -38,11 +38,12 @@ from overweave.agent.model.addresses import (
     read_network,
 )
 from overweave.agent.model.detours import DETOUR_SECONDS, follow_translations
-from overweave.agent.model.holds import HeldPort, HostHolds
+from overweave.agent.model.holds import MAX_WAITING_CALLS, HeldPort, HostHolds
 from overweave.agent.model.pins import ANCHOR_LABEL, get_asked_address, list_endpoints
 from overweave.agent.model.record_format import locate_record
 from overweave.agent.project.base.frames import NOTE, send_frame
 from overweave.agent.project.base.host_project import HostProject, write_durably
+from overweave.agent.project.base.reserve import DiskFull
 from overweave.agent.project.base.state import (
     STOPPED,
     get_label,
@@ -212,7 +213,7 @@ def write_addresses(
     after so many seconds. They and the host get the ``holds``."""
     if book and os.path.exists(locate_record(project.name)):
         if book != read_books().get(project.name):
-            write_durably(locate_book(project.name), book)
+            _save_book(project, book)
     else:
         remove_book(project.name)
     known, containers = list_fleet_networks(project), _Containers(project)
@@ -226,12 +227,33 @@ def write_addresses(
                 hold_calls(project.name, [*read_holds().get(project.name, ()), *held])
         _write_table(containers, endpoints[key], project.name, table, seconds, list_member_addresses(book))
         with contextlib.suppress(OSError), containers.enter(key):
+            if not held:
+                _report_overflow(project, f"of {endpoints[key]['name']}")
             hold_calls(project.name, held)
     try:
+        if not holds["published"]:
+            _report_overflow(project, "at its published ports")
         hold_published(project.name, [HeldPort(*row) for row in holds["published"]])
     except OSError as e:
         if holds["published"]:
             send_frame(NOTE, f"warning: the callers of its published ports can't wait: {e.strerror}")
+
+
+def _save_book(project: HostProject, book: Book) -> None:
+    """Save a book, unless the disk is full: services must start all the same, and other hosts have a copy."""
+    try:
+        write_durably(locate_book(project.name), book)
+    except DiskFull as e:
+        send_frame(NOTE, f"warning: the addresses of {project.name} are not recorded here: {e.args[0]}")
+
+
+def _report_overflow(project: HostProject, whose: str) -> None:
+    """Warn if the holds in this namespace, which are about to end, have had no room for some calls."""
+    if has_overflowed(project.name):
+        send_frame(
+            NOTE,
+            f"warning: only {MAX_WAITING_CALLS} calls {whose} could wait at once; others may have failed",
+        )
 
 
 def _write_table(
@@ -280,28 +302,34 @@ def _cut_connections(addresses: Collection[str]) -> None:
         delete_stale_connections(addresses, is_translated)
 
 
-def _change_all_clients(project: HostProject, change: Callable[[], None]) -> None:
-    """Make a change in the namespace of each container that has one."""
+def _change_all_clients(project: HostProject, change: Callable[[str], None]) -> None:
+    """Make a change in the namespace of each container that has one. It gets the container's name."""
     containers = _Containers(project)
     for entry in (entry for entry in containers.entries if entry["State"] in ("running", "paused")):
         details = containers.inspect(entry["Id"])
         if not details or details["HostConfig"]["NetworkMode"] == "host":
             continue
         with contextlib.suppress(OSError), containers.enter(entry["Id"]):
-            change()
+            change(get_name(entry))
 
 
 def lift_holds(project: HostProject) -> None:
     """Remove a project's holds from this host. That needs no other host to answer."""
-    _change_all_clients(project, lambda: hold_calls(project.name, ()))
+
+    def lift_calls(name: str) -> None:
+        _report_overflow(project, f"of {name}")
+        hold_calls(project.name, ())
+
+    _change_all_clients(project, lift_calls)
     with contextlib.suppress(OSError):
+        _report_overflow(project, "at its published ports")
         hold_published(project.name, ())
 
 
 def forget_addresses(project: HostProject) -> None:
     """Remove a project's translations, holds, holders and book from this host."""
 
-    def forget_tables() -> None:
+    def forget_tables(name: str) -> None:
         write_translations(project.name, {}, 0)
         hold_calls(project.name, ())
 

@@ -12,6 +12,7 @@ import os
 from typing import TYPE_CHECKING, Any
 
 from .frames import ANSWER, FAILED, Failure, read_frame, send_frame
+from .reserve import FULL, DiskFull
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
@@ -38,7 +39,14 @@ def answer_requests(
                     project.stop_seconds, project.least_stop_seconds = stop_limit
                     value = function(project, *values, **keywords)
             except Exception as e:
-                kind, value = FAILED, e.args if isinstance(e, Failure) else [f"{request} failed: {e}"]
+                kind, value = FAILED, _describe_error(request, e)
             send_frame(kind, value)
     # A thread may be reading the input, and Python would abort at its end.
     os._exit(0)
+
+
+def _describe_error(request: str, error: Exception) -> tuple[Any, ...]:
+    """Return the arguments of the `Failure` for any error."""
+    if isinstance(error, OSError) and error.errno in FULL and error.filename:
+        return DiskFull(error.filename).args
+    return error.args if isinstance(error, Failure) else (f"{request} failed: {error}",)

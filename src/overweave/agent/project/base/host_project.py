@@ -36,6 +36,7 @@ from overweave.agent.runtime.serving import read_passes
 from .compose_command import THROUGH_DOCKER, choose_compose_command
 from .exposed_files import ChangedFile, cover_files, read_shipped_file
 from .frames import BUSY, CHUNK_BYTES, DATA, END, Failure, read_chunks, send_frame
+from .reserve import FULL, DiskFull, make_room
 from .state import get_label, list_entries, read_record
 
 if TYPE_CHECKING:
@@ -122,6 +123,11 @@ class HostProject:
 
     def save_record(self) -> None:
         write_durably(locate_record(self.name), self.record)
+
+    def save_record_if_possible(self) -> None:
+        """Save the record at a moment when a service is down. A full disk must not keep it so."""
+        with contextlib.suppress(DiskFull):
+            self.save_record()
 
     def save_manifest(self) -> None:
         write_durably(f"{STATE_FOLDER}/{self.name}.files", encode_manifest(self.manifest))
@@ -222,10 +228,20 @@ def lock_records() -> Iterator[None]:
 
 
 def write_durably(path: str, value: object) -> None:
-    with open(f"{path}.new", "w", encoding="ascii") as file:
-        json.dump(value, file)
-        file.flush()
-        os.fsync(file.fileno())
+    """Replace a file by a value in JSON, if need be with room from the reserve. Raises `DiskFull`."""
+    text = json.dumps(value)
+    make_room(len(text))
+    try:
+        with open(f"{path}.new", "w", encoding="ascii") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(file.fileno())
+    except OSError as e:
+        with contextlib.suppress(OSError):
+            os.unlink(f"{path}.new")
+        if e.errno in FULL:
+            raise DiskFull(path) from e
+        raise
     os.replace(f"{path}.new", path)
     os.fsync(folder := os.open(STATE_FOLDER, os.O_RDONLY))
     os.close(folder)

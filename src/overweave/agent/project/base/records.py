@@ -11,6 +11,7 @@ from overweave.agent.model.placement import ROOT, SCRATCH_FOLDER, STATE_FOLDER, 
 from overweave.agent.model.record_format import locate_record
 
 from .host_project import HostProject, write_durably
+from .reserve import RESERVE_FOLDER
 
 
 def update_record(project: HostProject, fields: RecordFields) -> None:
@@ -33,6 +34,8 @@ def remove_records(project: HostProject) -> None:
 
 
 def _remove_unused_root() -> None:
+    if not any(name.endswith(".json") for name in os.listdir(STATE_FOLDER)):
+        shutil.rmtree(RESERVE_FOLDER, ignore_errors=True)
     if {*os.listdir(ROOT)} <= {os.path.basename(STATE_FOLDER), "lost+found"}:
         # Only a request that has the lock uses it, so what is there was cut off.
         shutil.rmtree(SCRATCH_FOLDER, ignore_errors=True)

@@ -8,7 +8,7 @@ import os
 import posixpath
 import re
 import stat
-from typing import TYPE_CHECKING, Any, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Mapping, NamedTuple, Sequence
 
 from overweave.agent.linux.mounts import list_mounts
 from overweave.agent.model.mount_paths import list_parents
@@ -23,11 +23,14 @@ if TYPE_CHECKING:
 
 Copied = Mapping[str, Sequence[str]]
 """By service, the paths in its containers to which Compose copies configs and secrets."""
+FOREIGN = re.compile(
+    r"^/(dev|proc|sys|(var/)?(run|lock))/"
+    r"|^/(\.dockerenv|\.overweave-deleted\.json|etc/(hosts|hostname|mtab|resolv\.conf)|(usr/)?sbin/docker-init)$"
+)
+"""What Docker puts there, and what only means something to running processes."""
 SCRATCH = re.compile(
-    # What Docker puts there.
-    r"^/(dev|proc|sys)/|^/(\.dockerenv|etc/(hosts|hostname|mtab|resolv\.conf)|(usr/)?sbin/docker-init)$"
     # Temporary files, caches and logs.
-    r"|^/(var/)?(run|lock)/|/(te?mp|\.?cache|\.npm|__pycache__|logs?)/|\.(pid|lock|sock|pyc)$"
+    r"/(te?mp|\.?cache|\.npm|__pycache__|logs?)/|\.(pid|lock|sock|pyc)$"
     r"|(^/[^/]+|/(access|error))\.log$"
     # What a visit with `exec` leaves.
     r"|/\.((ba|a|z)?sh|psql|mysql|mariadb|sqlite|rediscli|valkeycli|python|node_repl)_history$|/\.lesshst$"
@@ -40,22 +43,35 @@ ATTEMPTS = 3
 """The engine gives up if a file vanishes while it compares."""
 
 
-def list_written_files(engine: EngineClient, entry: Any, copied: Copied) -> list[str]:
-    """Return the paths of the files that a listed container has added or changed, without scratch files;
-    none if its image has written them all. Raises `Failure`.
+class Layer(NamedTuple):
+    """How a container differs from its image, outside its mounts: the paths that are ``present``, and the
+    ``deleted`` ones. The ``data`` among both would be missed, and comes first if it is no stock file."""
+
+    present: Sequence[str] = ()
+    deleted: Sequence[str] = ()
+    data: Sequence[str] = ()
+
+
+def read_layer(engine: EngineClient, entry: Any, copied: Copied) -> Layer:
+    """Return the whole change of a listed container; an empty one if that has only scratch files, and what
+    its image writes at each start. Raises `Failure`.
 
     The engine reads the folders of the whole image for that, so ask only for a container that is about to go.
     """
-    changes = _ask_for_changes(engine, entry)
-    folders = {posixpath.dirname(change["Path"]) for change in changes}
-    present = {change["Path"] for change in changes if change["Kind"] != DELETED}
-    paths = [path for path in present - folders if not SCRATCH.search(path)]
-    if not (has_own_files(entry, paths) and (container := engine.get(f"/containers/{entry['Id']}/json"))):
-        return []
+    kinds = {change["Path"]: change["Kind"] for change in _ask_for_changes(engine, entry)}
+    folders = {posixpath.dirname(path) for path in kinds}
+    own = sorted(path for path in kinds if not FOREIGN.search(path))
+    data = [path for path in own if path not in folders and not SCRATCH.search(path)]
+    if not (has_own_files(entry, data) and (container := engine.get(f"/containers/{entry['Id']}/json"))):
+        return Layer()
     given = {*_list_mount_points(container), *copied.get(get_label(entry, "service"), ())}
-    root = _find_root(container)
-    files = sorted(p for p in paths if given.isdisjoint((p, *list_parents(p))) and _may_be_file(root, p))
-    return sorted(files, key=lambda path: is_stock_file(path, entry)) if has_own_files(entry, files) else []
+    own = [path for path in own if given.isdisjoint((path, *list_parents(path)))]
+    root, deleted = _find_root(container), {path for path in own if kinds[path] == DELETED}
+    data = [path for path in {*data}.intersection(own) if path in deleted or _may_be_file(root, path)]
+    if not has_own_files(entry, data):
+        return Layer()
+    data.sort(key=lambda path: (is_stock_file(path, entry), path in deleted, path))
+    return Layer([path for path in own if path not in deleted], sorted(deleted), data)
 
 
 def has_own_files(entry: Any, paths: Iterable[str]) -> bool:
@@ -68,7 +84,7 @@ def survey_written_files(project: HostProject, services: Sequence[str], copied: 
     found: dict[str, str] = {}
     for entry in project.list_entries(services):
         service = get_label(entry, "service")
-        if service not in found and (paths := list_written_files(project.engine, entry, copied)):
+        if service not in found and (paths := read_layer(project.engine, entry, copied).data):
             found[service] = paths[0]
     return found
 

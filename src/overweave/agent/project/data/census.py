@@ -1,4 +1,4 @@
-"""Lists a service's files before it gets another image, and later says whether they are as they were.
+"""Lists a service's files before it gets other code, and later says whether they are as they were.
 
 A *census* is a file with a line of JSON for its `Header`, and one for each `Folder`. It stays until the
 service is whole again, so a second failed release is compared with the last good one, too.
@@ -23,6 +23,7 @@ from overweave.agent.model.mount_paths import is_within
 from overweave.agent.model.placement import STATE_FOLDER
 from overweave.agent.project.base.frames import BUSY, send_frame
 from overweave.agent.project.base.host_project import HostProject
+from overweave.agent.project.base.reserve import make_room
 from overweave.agent.project.base.state import parse_time
 from overweave.agent.project.files.origins import ASIDE, UNFINISHED
 
@@ -40,6 +41,8 @@ ENTRY_POINT_SECONDS, MAX_DIGESTED_FILE, MAX_DIGESTED_BYTES = 60, 1 << 20, 64 << 
 the last one are compared by their content."""
 SYSTEM_FOLDERS = ("/proc", "/sys", "/dev", "/run")
 SUFFIX = ".census"
+COMPILED = "__pycache__"
+"""Python writes this anew for each version of its mounted code."""
 DATABASE_FILE = re.compile(
     r"\.(db3?|sqlite3?|duckdb|mdb|rdb|aof)$|^(PG_VERSION|CURRENT|WiredTiger|ibdata1)$", re.IGNORECASE
 )
@@ -54,11 +57,13 @@ Stamp = List[Any]
 
 class Header(NamedTuple):
     """The files were ``listed`` while the old containers ran, and the first new one has ``started`` after
-    these had stopped. Both are in nanoseconds. ``gap`` is why the census is not complete, or ""."""
+    these had stopped. Both are in nanoseconds. ``gap`` is why the census is not complete, or "".
+    ``former`` has the last start of each old container, by its ID."""
 
     listed: int
     started: int
     gap: str
+    former: Mapping[str, str] = {}
 
 
 class Folder(NamedTuple):
@@ -121,10 +126,12 @@ class Census:
                 with contextlib.suppress(FileNotFoundError, NotADirectoryError):
                     self._revise_folder(index, started)
         path = _locate_census(self._project, self._service)
+        former = {container["Id"]: container["State"]["StartedAt"] for container in self._containers}
         # Without a census, the service stays at its new version.
+        make_room(sum(map(len, self._lines)))
         with contextlib.suppress(OSError):
             with open(f"{path}.new", "w", encoding="ascii") as file:
-                print(json.dumps(Header(self._listed, started, self._gap)), file=file)
+                print(json.dumps(Header(self._listed, started, self._gap, former)), file=file)
                 file.writelines(f"{line}\n" for line in self._lines if line and not self._gap)
                 file.flush()
                 os.fsync(file.fileno())
@@ -179,7 +186,7 @@ class Census:
                     self._count_entry()
                     digest = _digest_file(path, info) if self._is_worth_digest(info) else ""
                     files[name] = [*_stamp_file(info), digest, path in self._project.manifest]
-                elif stat.S_ISDIR(info.st_mode) and name not in (UNFINISHED, ASIDE):
+                elif stat.S_ISDIR(info.st_mode) and name not in (UNFINISHED, ASIDE, COMPILED):
                     folders += [name] if path not in SYSTEM_FOLDERS else []
         return folder._replace(inode=own.st_ino, changed=own.st_mtime_ns, files=files, folders=folders)
 
@@ -237,6 +244,14 @@ def has_census(project: HostProject, service: str) -> bool:
     return os.path.exists(_locate_census(project, service))
 
 
+def read_former_starts(project: HostProject, service: str) -> Mapping[str, str]:
+    """Return the `Header.former` of a service's census; nothing without one."""
+    path = _locate_census(project, service)
+    with contextlib.suppress(FileNotFoundError), open(path, encoding="ascii") as file:
+        return Header(*json.loads(next(file))).former
+    return {}
+
+
 def remove_censuses(project: HostProject, kept: Container[str]) -> None:
     """Remove those of all but the ``kept`` services."""
     prefix = f"{project.name}."
@@ -248,7 +263,7 @@ def remove_censuses(project: HostProject, kept: Container[str]) -> None:
 
 
 def compare_censuses(project: HostProject, services: Iterable[str]) -> dict[str, str]:
-    """Return, for each of the services that has a census, why its old image must not get the data; "" if each
+    """Return, for each of the services that has a census, why its old code must not get the data; "" if each
     file is as the old containers have left it."""
     return {name: _compare_census(project, name) for name in services if has_census(project, name)}
 

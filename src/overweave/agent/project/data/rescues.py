@@ -1,12 +1,13 @@
-"""Rescues what a container has written into a volume, before we remove it, and hands that to a successor."""
+"""Rescues what a container has written into a volume, before we remove it."""
 
 from __future__ import annotations
 
 import contextlib
 import io
+import json
 import subprocess
 import tarfile
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import TYPE_CHECKING, Any, NamedTuple, Sequence, TypedDict
 
 from overweave.agent.model.compose_insides import PROJECT_LABEL
 from overweave.agent.model.mount_paths import list_parents
@@ -17,7 +18,7 @@ from overweave.agent.project.base.state import get_label, get_name, parse_time
 from overweave.agent.project.containers.written_files import (
     Copied,
     has_own_files,
-    list_written_files,
+    read_layer,
 )
 from overweave.agent.runtime.engine import EngineClient
 
@@ -28,6 +29,15 @@ if TYPE_CHECKING:
 
 RESCUE_LABEL = "overweave.written-by"
 """Has the service. With Compose's label of the project, the volume goes at `down --volumes`."""
+DELETIONS_FILE = ".overweave-deleted.json"
+"""It has the `Deletions`, at the top of the volume."""
+
+
+class Deletions(NamedTuple):
+    """The ``paths`` of its image that a container with these ``mounts`` had deleted."""
+
+    paths: Sequence[str] = ()
+    mounts: Sequence[str] = ()
 
 
 class RescueReport(TypedDict):
@@ -46,7 +56,7 @@ def rescue_files(
 ) -> None:
     """Rescue what stopped containers have written. If that ``is_due``, their successors get it in any case.
     Raises `Failure`."""
-    for entry in sorted(entries, key=_get_number):
+    for entry in sorted(entries, key=get_number):
         if not (volume := copy_written_files(project.engine, entry, copied)):
             continue
         if project.record["host"]:
@@ -58,14 +68,14 @@ def rescue_files(
             send_frame(NOTE, f"what {get_name(entry)} has written stays in the volume {volume}")
 
 
-def _get_number(entry: Any) -> int:
+def get_number(entry: Any) -> int:
     return int(get_label(entry, "container-number") or 0)
 
 
 def copy_written_files(engine: EngineClient, entry: Any, copied: Copied) -> str:
     """Copy what a stopped container has written into a new volume, and return its name; "" if there is
     nothing. Raises `Failure`."""
-    if not (paths := list_written_files(engine, entry, copied)):
+    if not (layer := read_layer(engine, entry, copied)).data:
         return ""
     project, service, name = get_label(entry, "project"), get_label(entry, "service"), get_name(entry)
     volume, failure = (
@@ -78,15 +88,18 @@ def copy_written_files(engine: EngineClient, entry: Any, copied: Copied) -> str:
     run_program(failure, "docker", "volume", "create", *labels, volume)
     folder = engine.get(f"/volumes/{volume}")["Mountpoint"]
     try:
-        files, linked = _unpack_export(failure, entry["Id"], paths, folder)
+        files, linked = _unpack_export(failure, entry["Id"], layer.present, folder)
         if linked:
-            files, _ = _unpack_export(failure, entry["Id"], [*paths, *linked], folder)
+            files, _ = _unpack_export(failure, entry["Id"], [*layer.present, *linked], folder)
+        if layer.deleted:
+            _save_deletions(failure, folder, Deletions([*layer.deleted], list_mount_targets(entry)))
         run_program(failure, "sync", "-f", folder)
     except Failure as e:
         run_program("", "docker", "volume", "rm", volume)
         hint = f"it was not removed. Make room there, or give its files up with `docker rm -f {name}`"
         raise Failure(failure, str(e.args[-1]), hint) from e
-    if has_own_files(entry, files):
+    # Only the export tells a file from a link or an empty folder, if the host can't see the container's.
+    if has_own_files(entry, {*files, *layer.deleted}.intersection(map(_make_absolute, layer.data))):
         return volume
     run_program("", "docker", "volume", "rm", volume)
     return ""
@@ -95,7 +108,7 @@ def copy_written_files(engine: EngineClient, entry: Any, copied: Copied) -> str:
 def _unpack_export(
     failure: str, container_id: str, paths: Collection[str], folder: str
 ) -> tuple[list[str], set[str]]:
-    """Unpack these files of a container, with their folders. Return the regular ones, and the other
+    """Unpack these paths of a container, with their folders. Return the regular files, and the other
     files to which some are hard links, so that those were left out.
 
     Unlike `docker cp`, an export needs none of the container's mounts, which may be broken.
@@ -114,8 +127,8 @@ def _unpack_export(
                     for member in (member for member in source if _normalise(member.name) in wanted):
                         if member.islnk() and _normalise(member.linkname) not in wanted:
                             linked.add(f"/{member.linkname}")
-                        elif not member.isdev():
-                            files += [f"/{_normalise(member.name)}"] * member.isfile()
+                        elif not (member.ischr() or member.isblk()):
+                            files += [_make_absolute(member.name)] * member.isfile()
                             target.addfile(member, source.extractfile(member) if member.isfile() else None)
             except tarfile.TarError as e:
                 damage = str(e)  # Docker's own error says more, if it has one.
@@ -131,6 +144,22 @@ def _normalise(path: str) -> str:
     return path.encode(errors="ignore").decode().replace("\ufffd", "").strip("/")
 
 
+def _make_absolute(path: str) -> str:
+    return f"/{_normalise(path)}"
+
+
+def list_mount_targets(entry: Any) -> list[str]:
+    return sorted(mount["Destination"] for mount in entry["Mounts"] or ())
+
+
+def _save_deletions(failure: str, folder: str, deletions: Deletions) -> None:
+    try:
+        with open(f"{folder}/{DELETIONS_FILE}", "x", encoding="ascii") as file:
+            json.dump(deletions._asdict(), file, indent=1)
+    except OSError as e:
+        raise Failure(failure, str(e)) from e
+
+
 def review_rescues(project: HostProject, services: Collection[str], returning: Collection[str]) -> None:
     """Decide in the record which rescues go into the containers that some services are about to get: those
     that are due, and all of the ``returning`` services. One whose container still exists may be outdated."""
@@ -142,26 +171,6 @@ def review_rescues(project: HostProject, services: Collection[str], returning: C
             rescues[service] = due
         for rescue in due:
             rescue["is_due"] = True
-
-
-def hand_over_rescues(project: HostProject, services: Collection[str]) -> None:
-    """Give the rescues that are due to the services' containers that have yet to start, if they have the same
-    image. Raises `Failure`."""
-    for service in project.record["rescues"].keys() & services:
-        rescues, entries = project.record["rescues"][service], project.list_entries([service])
-        heirs = sorted((entry for entry in entries if entry["State"] == "created"), key=_get_number)
-        for rescue, heir in zip([rescue for rescue in rescues if rescue["is_due"]], heirs):
-            volume = project.engine.get(f"/volumes/{rescue['volume']}")
-            if is_fitting := volume and heir["ImageID"] == rescue["image"]:
-                failure = f"{get_name(heir)} can't get the files in the volume {rescue['volume']}"
-                run_program(failure, "docker", "cp", f"{volume['Mountpoint']}/.", f"{heir['Id']}:/")
-                # After a power loss, the volume would be gone, and the copy empty.
-                run_program("", "sync", "-f", volume["Mountpoint"])
-                send_frame(NOTE, f"{get_name(heir)} has got what its predecessor here had written")
-            rescues.remove(rescue)
-            project.save_record()
-            if is_fitting:
-                run_program("", "docker", "volume", "rm", rescue["volume"])
 
 
 def list_rescues(project: HostProject) -> list[RescueReport]:

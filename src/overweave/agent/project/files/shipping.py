@@ -51,6 +51,7 @@ from overweave.agent.project.base.exposed_files import ChangedFile, list_exposed
 from overweave.agent.project.base.frames import NEED, NOTE, Failure, read_chunks, send_frame
 from overweave.agent.project.base.host_project import HostProject, get_docker_group, run_program
 from overweave.agent.project.base.labels import copy_label, make_folders
+from overweave.agent.project.base.reserve import FULL, DiskFull, make_room
 from overweave.agent.project.base.state import list_entries
 
 from .file_actions import choose_actions, describe_circumstances, enter_parent, examine_file
@@ -173,6 +174,7 @@ def _revise_for_writing(
 def _receive_file(name: str, path: str, signature: str, permissions: Permissions) -> str:
     """Make a file, link or folder beside its place, and return its name."""
     new = f"{os.path.dirname(name)}/{TEMPORARY}"
+    make_room()
     _remove_path(new)
     try:
         if signature.startswith(LINK):
@@ -189,8 +191,10 @@ def _receive_file(name: str, path: str, signature: str, permissions: Permissions
             os.close(descriptor)
         if read_signature(new) != signature:
             raise Failure(f"the source of {path} has changed during the run")
-    except BaseException:
+    except BaseException as e:
         _remove_path(new)
+        if isinstance(e, OSError) and e.errno in FULL:
+            raise DiskFull(path) from e
         raise
     return new
 

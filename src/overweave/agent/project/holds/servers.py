@@ -12,7 +12,9 @@ from overweave.agent.model.holds import (
     ANSWERS,
     BROKEN,
     CRASHED,
+    DECLINES,
     LISTENS,
+    LOADING,
     OTHER_PORTS,
     SOME_PORTS,
     STARTING,
@@ -22,11 +24,12 @@ from overweave.agent.model.holds import (
     Server,
 )
 from overweave.agent.model.pins import list_endpoints
-from overweave.agent.model.visits import DEFAULT_PORTS, STEADY_STATUS, Route, Site, Visit
+from overweave.agent.model.visits import DECLINING_STATUS, DEFAULT_PORTS, STEADY_STATUS, Route, Site, Visit
 from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.state import get_label
 from overweave.agent.project.base.threads import map_side_by_side
 from overweave.agent.project.containers.ports import list_served_addresses, list_served_ports
+from overweave.agent.project.containers.processes import is_loading, may_load
 from overweave.agent.project.readiness.health_checks import HealthCheck, read_health
 from overweave.agent.project.visits.entrances import ALL_ADDRESSES
 from overweave.agent.project.visits.protocols import choose_scheme, find_checked_ports
@@ -74,6 +77,7 @@ def _describe_server(project: HostProject, service: str, containers: Sequence[An
         addresses={},
         names={},
         visit=(),
+        may_load=any(map(may_load, containers)),
     )
     # A successor that binds the address of its own name could get that of the name's keeper.
     takes_any_address = any(address in (ALL_ADDRESSES, "::") for address, _ in bound)
@@ -158,9 +162,14 @@ def _examine_container(server: Server, container: Any) -> str:
         return SOME_PORTS
     if server["visit"]:
         made = _visit_container(Visit.decode(server["visit"]), container)
-        if made.answer.status == STEADY_STATUS:
-            return BROKEN
-        return ANSWERS if made.is_answered else UNANSWERED
+        failures = {STEADY_STATUS: BROKEN, DECLINING_STATUS: DECLINES}
+        return ANSWERS if made.is_answered else failures.get(made.answer.status, UNANSWERED)
+    state = _examine_health(container)
+    # After the health check, which takes longer than the moment between listening and loading.
+    return LOADING if server["may_load"] and is_loading(container) else state
+
+
+def _examine_health(container: Any) -> str:
     if not (health := read_health(container)):
         return LISTENS
     return ANSWERS if health == "healthy" or HealthCheck(container).run_if_due() else UNCHECKED

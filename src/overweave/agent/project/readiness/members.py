@@ -13,7 +13,8 @@ from overweave.agent.project.containers.ports import is_listening, list_served_p
 
 from .crash_loops import is_any_in_long_start
 from .health_checks import HealthCheck
-from .waiting import Expectation, await_container, is_ready_now, read_log
+from .problems import Expectation
+from .waiting import await_container, is_ready_now, read_log
 
 if TYPE_CHECKING:
     from collections.abc import Collection

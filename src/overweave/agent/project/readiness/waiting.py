@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 
+from overweave.agent.model.holds import WAS_HELD
 from overweave.agent.model.needs import AWAITED, JOB, MEMBER, SERVER
+from overweave.agent.model.pins import list_endpoints
+from overweave.agent.project.addresses.pins import send_question
 from overweave.agent.project.base.frames import BUSY, NOTE, Failure, send_frame
 from overweave.agent.project.base.host_project import OUTPUT_LINES, HostProject
-from overweave.agent.project.base.state import STOPPED, get_label, get_name, parse_time
+from overweave.agent.project.base.state import get_label, get_name, parse_time
 from overweave.agent.project.containers.evidence import hide_secrets, read_last_words
 from overweave.agent.project.containers.ports import exposes_tcp_port, is_listening, list_served_ports
 from overweave.agent.project.data.contents import observe_data
@@ -17,41 +20,25 @@ from overweave.agent.runtime.serving import IDLE_POLL_SECONDS, mark_passed
 
 from .crash_loops import RECOVERY_SECONDS, CrashLoop
 from .health_checks import DEFAULT_SECONDS, HealthCheck, find_waiting_proxy, read_health
-from .work import StillAtWork, WorkMeter
+from .problems import (
+    FOREVER,
+    SETTLE_SECONDS,
+    STARTING,
+    UNHEALTHY,
+    Expectation,
+    Problem,
+    find_problem,
+    has_settled,
+    measure_age,
+)
+from .work import AT_WORK_HINT, StillAtWork, WorkMeter, note_verdict
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
-SETTLE_SECONDS, SETTLE_AFTER_CRASH_SECONDS = 1, 5
-"""How long a container without a health check must have run."""
 POLL_SECONDS = 0.1
-CRASH_SECONDS = 60
-"""How long a container may keep crashing: many wait for their database in this way."""
-UNHEALTHY_SECONDS = 20
-"""How long a container may be unhealthy, unless another waits for it. Compose would not have looked."""
-UNHEALTHY_HINT = "if it only needs longer to start, give its health check a `start_period`"
-AT_WORK_HINT = (
-    "it was not stopped. If it only needs longer, wait until it is done, and run the same command again"
-)
-STARTING, UNHEALTHY = "is starting", "is unhealthy"
-FOREVER = float("inf")
-
-
-class Expectation(NamedTuple):
-    """What to expect of a service. The run goes on after the failure of one that ``is_optional``. Unless it
-    ``may_crash`` for lack of another service, only the crashes of a `CrashLoop` that ends are forgiven."""
-
-    role: str = ""
-    is_optional: bool = False
-    may_crash: bool = True
-
-
-class Problem(NamedTuple):
-    """Why a container is not ready, and for how many seconds that may last."""
-
-    text: str
-    patience: float = 0
-    hint: str = ""
+CALL_SECONDS = 10
+"""For the call that a service needs to arrive, once its hold lets that through."""
 
 
 class Sighting(TypedDict):
@@ -88,8 +75,7 @@ def await_services(
         try:
             sighting = await_container(project, entry["Id"], service, expectation, seconds)
         except Failure as e:
-            if isinstance(e, StillAtWork):
-                project.save_record()
+            project.save_record_if_possible()
             if not expectation.is_optional:
                 raise
             send_frame(NOTE, f"warning: {e.args[0]}; the run goes on without it")
@@ -137,7 +123,7 @@ def await_container(
     crashes, work = CrashLoop(project, container["RestartCount"]), WorkMeter()
     early = _EarlyCheck(project, container, service, seconds, ports)
     while True:
-        problem = _find_problem(container, expectation)
+        problem = find_problem(container, expectation)
         if not (expectation.may_crash or expectation.role == JOB) and crashes.is_hopeless(container):
             problem = Problem(problem.text if problem and problem.text != STARTING else "keeps crashing")
         if problem and problem.text == STARTING and early.is_wanted:
@@ -153,16 +139,19 @@ def await_container(
         work.look(container)
         is_final = now - first_seen.setdefault(problem.text, now) >= problem.patience
         if is_final and problem.text == UNHEALTHY:
-            is_final = not work.has_just_finished(container, early.check.interval)
+            is_final = not (
+                work.has_just_finished(container, early.check.interval)
+                or _may_have_lacked_calls(container, service, expectation, early.check.interval)
+            )
         is_late = now - started > seconds
         is_at_work = (is_final or is_late) and expectation.role != JOB and work.is_at_work(container)
         if is_late or (is_final and not is_at_work):
             late = "" if is_final and not is_at_work else f" after {seconds:g} s (--timeout)"
             log = read_log(container, early.check)
+            if expectation.role != JOB:
+                note_verdict(project, container, is_at_work=is_at_work)
             if is_at_work:
-                message = f"service {service} is still at work{late}, and does not listen yet"
-                if last := project.record["started"].get(service):
-                    last["at_work"] = container_id
+                message = f"service {service} is still at work{late}, and does not serve yet"
                 raise StillAtWork(message, log, AT_WORK_HINT)
             raise Failure(f"service {service} {problem.text}{late}", log, problem.hint)
         if is_new and container["State"]["Status"] == "restarting":
@@ -171,7 +160,7 @@ def await_container(
         elif now > shown + 5:
             shown = now
             send_frame(BUSY, f"waiting: {service} {problem.text}{', and still at work' * is_at_work}")
-        unsettled = SETTLE_SECONDS - _measure_age(container)
+        unsettled = SETTLE_SECONDS - measure_age(container)
         time.sleep(unsettled if 0 < unsettled < POLL_SECONDS else POLL_SECONDS)
         container = _inspect_container(project, container_id, service)
     if UNHEALTHY in first_seen and container["State"]["Status"] == "running" and expectation.role != MEMBER:
@@ -193,27 +182,18 @@ def is_ready_now(
 ) -> bool:
     """Return whether `await_container` would not have to wait."""
     container = _inspect_container(project, container_id, service)
-    if _find_problem(container, expectation):
+    if find_problem(container, expectation):
         return False
     return not (must_listen and _is_silent(project, container))
 
 
-def describe_troubles(
-    project: HostProject, services: Collection[str], former: Collection[str]
-) -> dict[str, str]:
-    """Return what is wrong right now with each of some services whose containers crash or are unhealthy. The
-    ``former`` containers don't count."""
-    troubles = {}
-    for entry in (
-        e for e in project.list_entries(services) if e["Id"] not in former and e["State"] != "created"
-    ):
-        container = project.engine.get(f"/containers/{entry['Id']}/json")
-        problem = container and _find_problem(container, Expectation())
-        if problem and (problem.text != STARTING or container["RestartCount"]):
-            troubles[get_label(entry, "service")] = (
-                "keeps crashing" if problem.text == STARTING else problem.text
-            )
-    return troubles
+def _may_have_lacked_calls(container: Any, service: str, expectation: Expectation, interval: float) -> bool:
+    """Return whether our own hold may be why a container that listens fails a check with this
+    ``interval``."""
+    has_address = any(endpoint.get("IPAddress") for endpoint in list_endpoints(container).values())
+    if not (expectation.role in (SERVER, AWAITED) and has_address and list_served_ports(container)):
+        return False
+    return bool(send_question({WAS_HELD: service}) < CALL_SECONDS + interval)
 
 
 def _is_silent(project: HostProject, container: Any) -> bool:
@@ -243,7 +223,7 @@ class _EarlyCheck:
         """Run the check if that is due, and return what is then to be waited for."""
         if self._proxy:
             return self._leave_to_docker(container, problem)
-        if self._may_count(container) and self.check.run_if_due(pause=max(1, _measure_age(container) / 10)):
+        if self._may_count(container) and self.check.run_if_due(pause=max(1, measure_age(container) / 10)):
             mark_passed(container["Id"], container["State"]["Pid"])
             # Names and the fleet socket must have seen the mark before another replica stops. They read it
             # together with the end of a successor's hiding.
@@ -255,16 +235,16 @@ class _EarlyCheck:
         run a server for their set-up, which passes, and does not listen."""
         if not self.check.is_rare:
             # A check may ask for less than clients do, and so have relied on Docker's interval.
-            return _has_settled(container) and self._ports <= list_served_ports(container)
-        if exposes_tcp_port(container) and _measure_age(container) < DEFAULT_SECONDS:
-            return _has_settled(container) and is_listening(self._project, container["Id"])
-        return _has_settled(container)
+            return has_settled(container) and self._ports <= list_served_ports(container)
+        if exposes_tcp_port(container) and measure_age(container) < DEFAULT_SECONDS:
+            return has_settled(container) and is_listening(self._project, container["Id"])
+        return has_settled(container)
 
     def _leave_to_docker(self, container: Any, problem: Problem) -> Problem:
         """Say why the wait is long. End it at once if Docker's check can't come in time."""
         if self.check.interval <= DEFAULT_SECONDS:
             return problem
-        if self.check.has_start_period and _measure_age(container) < DEFAULT_SECONDS:
+        if self.check.has_start_period and measure_age(container) < DEFAULT_SECONDS:
             return problem
         text = (
             f"gets no request from {get_name(self._proxy)} until Docker has checked its health, which it "
@@ -274,7 +254,7 @@ class _EarlyCheck:
             "give the proxy the fleet socket, or the check a shorter `interval`; from Docker 25 on, "
             "`start_period: 1m` with `start_interval: 1s` does it, too"
         )
-        is_hopeless = self.check.interval - _measure_age(container) > self._seconds
+        is_hopeless = self.check.interval - measure_age(container) > self._seconds
         if is_hopeless and not self.check.has_start_period:
             return Problem(text, 0, hint)
         if not self._has_warned:
@@ -289,15 +269,6 @@ def _inspect_container(project: HostProject, container_id: str, service: str) ->
     return container
 
 
-def _measure_age(container: Any) -> float:
-    return time.time() - parse_time(container["State"]["StartedAt"])
-
-
-def _has_settled(container: Any) -> bool:
-    settling = SETTLE_AFTER_CRASH_SECONDS if container["RestartCount"] else SETTLE_SECONDS
-    return _measure_age(container) >= settling
-
-
 def read_log(container: Any, check: HealthCheck | None) -> str:
     """Return a container's last words, with the output of our own run of its check if that has failed."""
     lines = read_last_words(container, OUTPUT_LINES).splitlines()
@@ -305,29 +276,3 @@ def read_log(container: Any, check: HealthCheck | None) -> str:
         own = [f"health check: {line}" for line in hide_secrets(check.output, container).splitlines()]
         lines += [line for line in own if line not in lines]
     return "\n".join(lines)
-
-
-def _find_problem(container: Any, expectation: Expectation) -> Problem | None:
-    state, role = container["State"], expectation.role
-    may_crash = expectation.may_crash or role == JOB
-    if state["Status"] == "restarting":
-        return Problem(
-            f"keeps exiting with code {state['ExitCode']}", CRASH_SECONDS if may_crash else FOREVER
-        )
-    if role == MEMBER and state["Status"] in STOPPED:
-        # Its host may have booted, and be about to start it.
-        return Problem("does not run", CRASH_SECONDS)
-    if state["Status"] == "exited":
-        must_run = role in (SERVER, AWAITED) and state.get("Health")
-        return Problem(f"has exited with code {state['ExitCode']}") if state["ExitCode"] or must_run else None
-    if state["Status"] != "running":
-        return Problem(f"is {state['Status']}")
-    if role == JOB:
-        return Problem("has not finished", FOREVER)
-    health = read_health(container)
-    if health == "unhealthy" and role == MEMBER:
-        return Problem(UNHEALTHY, FOREVER)
-    if health == "unhealthy":
-        return Problem(UNHEALTHY, 0 if role == AWAITED else UNHEALTHY_SECONDS, UNHEALTHY_HINT)
-    is_ready = health == "healthy" if health else _has_settled(container)
-    return None if is_ready else Problem(STARTING, FOREVER)

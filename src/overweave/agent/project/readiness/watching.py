@@ -12,14 +12,8 @@ from overweave.agent.project.base.state import parse_time
 
 from .crash_loops import CrashLoop
 from .health_checks import HealthCheck, read_health
-from .waiting import (
-    CRASH_SECONDS,
-    SETTLE_AFTER_CRASH_SECONDS,
-    Expectation,
-    Sighting,
-    await_container,
-    read_log,
-)
+from .problems import CRASH_SECONDS, SETTLE_AFTER_CRASH_SECONDS, Expectation
+from .waiting import Sighting, await_container, read_log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,23 +1,31 @@
-"""Tells a container that is at work before it listens, as during a migration, from one that is dead."""
+"""Tells a container that is at work before it serves, as during a migration, from one that is dead."""
 
 from __future__ import annotations
 
 import contextlib
-import os
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from overweave.agent.project.base.frames import Failure
+from overweave.agent.project.base.frames import BUSY, Failure, send_frame
+from overweave.agent.project.base.host_project import HostProject
+from overweave.agent.project.base.state import get_label
 from overweave.agent.project.containers.ports import has_outward_connection, list_served_ports
+from overweave.agent.project.containers.processes import is_loading, list_processes
+
+from .health_checks import read_health
+from .problems import measure_age
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection
 
 QUIET_SECONDS = 10
 """So long a container must have shown no work before it counts as dead."""
-LOOK_SECONDS = 1
+LOOK_SECONDS, POLL_SECONDS = 1, 0.25
 IDLE_TICKS = 1
 """The timers of an idle program use up to so many ticks of a processor between two looks."""
+AT_WORK_HINT = (
+    "it was not stopped. If it only needs longer, wait until it is done, and run the same command again"
+)
 
 
 class StillAtWork(Failure):
@@ -55,7 +63,7 @@ class WorkMeter:
             self._worked = now
 
     def is_at_work(self, container: Any) -> bool:
-        """Return whether an inspected container has not crashed, does not listen yet, and shows work."""
+        """Return whether an inspected container has not crashed, does not serve yet, and shows work."""
         return time.monotonic() < self._worked + QUIET_SECONDS and _is_preparing(container)
 
     def has_just_finished(self, container: Any, seconds: float) -> bool:
@@ -67,34 +75,78 @@ class WorkMeter:
 
 
 def _is_preparing(container: Any) -> bool:
-    is_running = container["State"]["Status"] == "running"
-    return is_running and not container["RestartCount"] and not list_served_ports(container)
+    if container["State"]["Status"] != "running" or container["RestartCount"]:
+        return False
+    return not list_served_ports(container) or is_loading(container)
 
 
 def measure_effort(container: Any) -> Effort:
-    """Return the effort of an inspected container's first process and its descendants. Its control group
-    would also count its health checks, which run in a dead container, too."""
-    ticks = volume = 0
-    for pid, own_ticks in _list_processes(container):
-        with contextlib.suppress(OSError), open(f"/proc/{pid}/io", encoding="ascii") as file:
+    """Return the effort of an inspected container's processes."""
+    processes, volume = list_processes(container), 0
+    for process in processes:
+        with contextlib.suppress(OSError), open(f"/proc/{process.pid}/io", encoding="ascii") as file:
             volume += sum(int(line.split()[1]) for line in file if line.startswith(("rchar", "wchar")))
-        ticks += own_ticks
-    return Effort(ticks, volume)
+    return Effort(sum(process.ticks for process in processes), volume)
 
 
-def _list_processes(container: Any) -> Iterator[tuple[int, int]]:
-    """Yield the ID and the ticks of a container's first process, and of its descendants."""
-    first, waiting = container["State"]["Pid"], []
-    with contextlib.suppress(OSError), open(f"/proc/{first}/cgroup", encoding="utf-8") as file:
-        # The container may have ended since its inspection.
-        waiting = [first] if container["Id"] in file.read() else []
-    children: dict[int, list[int]] = {}
-    ticks = {}
-    for pid in map(int, filter(str.isdigit, os.listdir("/proc") if waiting else ())):
-        with contextlib.suppress(OSError, IndexError), open(f"/proc/{pid}/stat", "rb") as stat:
-            fields = stat.read().rpartition(b")")[2].split()
-            children.setdefault(int(fields[1]), []).append(pid)
-            ticks[pid] = sum(map(int, fields[11:15]))
-    for pid in waiting:
-        waiting += children.pop(pid, ())
-        yield pid, ticks.get(pid, 0)
+def note_verdict(project: HostProject, container: Any, *, is_at_work: bool) -> None:
+    """Put into the record what the wait for an inspected container has shown, so that nobody waits again."""
+    if last := project.record["started"].get(get_label(container["Config"], "service")):
+        last["at_work" if is_at_work else "given_up"] = container["Id"]
+
+
+def list_preparing(
+    project: HostProject, services: Collection[str], former: Collection[str]
+) -> dict[str, str]:
+    """Return the service of each container that may be at work, and that no wait has given up, by ID. The
+    ``former`` containers don't count, and neither does a worker, whose work has no end."""
+    found = {}
+    for entry in (
+        e for e in project.list_entries(services) if e["State"] == "running" and e["Id"] not in former
+    ):
+        service, container = (
+            get_label(entry, "service"),
+            project.engine.get(f"/containers/{entry['Id']}/json"),
+        )
+        last = project.record["started"].get(service)
+        if not (container and last) or entry["Id"] == last.get("given_up"):
+            continue
+        is_server = last.get("has_listened") or container["HostConfig"].get("PortBindings")
+        health = read_health(container)
+        is_awaited = (
+            health != "healthy" if health else is_server or service in project.record["placement"]["jobs"]
+        )
+        if is_awaited and container["State"]["Pid"] and _is_preparing(container):
+            found[entry["Id"]] = service
+    return found
+
+
+def await_work(project: HostProject, ids: Collection[str], seconds: float) -> list[str]:
+    """Wait until some containers serve, end or rest, also if the tool goes away. Return those that are still
+    at work so many ``seconds`` after their start, and record them."""
+    meters, began, spared = {key: WorkMeter() for key in ids}, time.monotonic(), []
+    shown = float("-inf")
+    ends: dict[str, float] = {}
+    while meters:
+        for key, meter in [*meters.items()]:
+            container, now = project.engine.get(f"/containers/{key}/json"), time.monotonic()
+            if not (container and _is_preparing(container)):
+                del meters[key]
+                continue
+            meter.look(container)
+            is_at_work, end = (
+                meter.is_at_work(container),
+                ends.setdefault(key, now + seconds - measure_age(container)),
+            )
+            if now > (end if is_at_work else began + QUIET_SECONDS):
+                note_verdict(project, container, is_at_work=is_at_work)
+                spared += [key] * is_at_work
+                del meters[key]
+            elif is_at_work and now > shown + 5:
+                shown, service = now, get_label(container["Config"], "service")
+                with contextlib.suppress(BrokenPipeError):
+                    send_frame(BUSY, f"waiting: {service} is still at work, and a stop might harm its data")
+        time.sleep(POLL_SECONDS if meters else 0)
+    if ids:
+        project.save_record_if_possible()
+    return spared

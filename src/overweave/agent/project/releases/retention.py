@@ -19,6 +19,7 @@ from overweave.agent.model.releases import (
     spell_former_tag,
 )
 from overweave.agent.project.base.host_project import HostProject, run_program
+from overweave.agent.project.base.reserve import fill_reserve
 from overweave.agent.project.base.state import list_entries, read_records
 from overweave.agent.project.data.census import remove_censuses
 from overweave.agent.project.files.provenance import attribute_old_files
@@ -51,6 +52,7 @@ def read_history(project: HostProject) -> History:
 def update_history(project: HostProject, history: History, prunes: bool) -> None:
     """Save the history, and tag the images that are in use: with the containerd store, a build deletes the
     image that had its name. If it ``prunes``, remove what the history no longer needs."""
+    fill_reserve()
     attribute_old_files(project)
     project.record["history"] = history
     mounted = {name for version in history["running"].values() for name in version["images"]} - {""}

@@ -12,7 +12,8 @@ from overweave.agent.project.base.host_project import HostProject, run_program
 from overweave.agent.project.base.overrides import override_services
 from overweave.agent.project.base.state import get_label
 from overweave.agent.project.comparison.mending import clear_leftovers
-from overweave.agent.project.readiness.waiting import Expectation, await_container
+from overweave.agent.project.readiness.problems import Expectation
+from overweave.agent.project.readiness.waiting import await_container
 from overweave.agent.runtime.start_errors import redact_start_error
 
 from .stopping import run_stops

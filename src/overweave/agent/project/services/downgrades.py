@@ -1,4 +1,4 @@
-"""Gathers the evidence by which an undo gives a service with data its former image, and checks it last."""
+"""Gathers the evidence by which an undo gives a service with data its former code, and checks it last."""
 
 from __future__ import annotations
 
@@ -6,11 +6,20 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any
 
+from overweave.agent.model.comparison import COMMAND, DATA, MOUNT, VARIABLE, compare_container
 from overweave.agent.model.members import has_members
+from overweave.agent.model.shapes import Shape, read_container
 from overweave.agent.project.base.frames import Failure
 from overweave.agent.project.base.host_project import HostProject, run_program
-from overweave.agent.project.data.census import Census, compare_censuses, has_census, remove_censuses
-from overweave.agent.project.images.identity import inspect_container_image, inspect_image
+from overweave.agent.project.containers.processes import runs_only_stock_server
+from overweave.agent.project.data.census import (
+    Census,
+    compare_censuses,
+    has_census,
+    read_former_starts,
+    remove_censuses,
+)
+from overweave.agent.project.images.identity import inspect_container_image, inspect_image, read_image
 from overweave.agent.runtime.serving import hide_containers
 
 from .hooks import read_stop_hooks, run_hooks
@@ -18,7 +27,7 @@ from .replacement import drain_containers
 from .stopping import stop_containers
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Iterable, Sequence
 
     from overweave.agent.project.comparison.recording import Definitions
 
@@ -30,10 +39,33 @@ def _get_released_images(project: HostProject, service: str) -> list[str]:
 
 
 def _list_unreleased(project: HostProject, service: str) -> list[Any]:
-    """Return a service's containers that have another image than that."""
-    released = _get_released_images(project, service)
-    entries = project.list_entries([service])
-    return [entry for entry in entries if inspect_container_image(project, entry).content not in released]
+    """Return a service's containers that have another image than that, or have started with other code."""
+    released, last = _get_released_images(project, service), project.record["started"].get(service)
+    former = read_former_starts(project, service) if last and last.get("has_other_code") else {}
+
+    def is_unreleased(entry: Any) -> bool:
+        if inspect_container_image(project, entry).content not in released:
+            return True
+        container: Any = project.engine.get(f"/containers/{entry['Id']}/json") if former else None
+        return bool(container) and container["State"]["StartedAt"] != former.get(entry["Id"])
+
+    return [*filter(is_unreleased, project.list_entries([service]))]
+
+
+def _may_get_other_code(
+    project: HostProject, service: str, wanted: Shape | None, containers: Sequence[Any]
+) -> bool:
+    """Return whether a service may run other code after its start. That can also come from a mount, or be
+    chosen by a command or a variable."""
+    if not (wanted and wanted.get("image")):
+        return True
+    if inspect_image(project, wanted["image"]).content not in _get_released_images(project, service):
+        return True
+    if all(map(runs_only_stock_server, containers)):
+        return False
+    reals = (read_container(container, read_image(project, container["Image"])) for container in containers)
+    aspects = {found.aspect for real in reals for found in compare_container(real, wanted)}
+    return service in project.record["outdated"] or not aspects.isdisjoint((COMMAND, VARIABLE, MOUNT, DATA))
 
 
 class CensusTaker:
@@ -47,7 +79,7 @@ class CensusTaker:
     def list_files(
         self, definitions: Definitions, starting: Collection[str], compared: Collection[str]
     ) -> None:
-        """List the files of those ``compared`` services that leave the image of their release. The other
+        """List the files of those ``compared`` services that may leave the code of their release. The other
         ``starting`` ones need no census any more."""
         project = self._project
         remove_censuses(project, project.record["started"].keys() - ({*starting} - {*compared}))
@@ -55,15 +87,15 @@ class CensusTaker:
             entries = project.list_entries([name])
             if not entries or has_census(project, name) or _list_unreleased(project, name):
                 continue
-            image = (definitions.read(name) or {}).get("image")
-            if not image or inspect_image(project, image).content not in _get_released_images(project, name):
-                containers = (project.engine.get(f"/containers/{entry['Id']}/json") for entry in entries)
-                self._waiting[name] = Census(project, name, filter(None, containers))
+            containers = [*filter(None, (project.engine.get(f"/containers/{e['Id']}/json") for e in entries))]
+            if _may_get_other_code(project, name, definitions.read(name), containers):
+                self._waiting[name] = Census(project, name, containers)
                 self._waiting[name].list_files()
 
     def note_start(self, services: Collection[str]) -> None:
         """Have the censuses of some services saved. It returns at once, so that they are down no longer."""
         for name in self._waiting.keys() & services:
+            self._project.record["started"][name]["has_other_code"] = True
             self._threads.append(
                 threading.Thread(target=self._waiting.pop(name).save, args=(time.time_ns(),))
             )
@@ -103,7 +135,7 @@ def stop_unless_changed(project: HostProject, services: Iterable[str]) -> None:
 
 def _list_compared(project: HostProject, services: Iterable[str]) -> dict[str, list[Any]]:
     """Return the unreleased containers of the services that have a census, and of those that write to the
-    same data. These go back later, and must not write once an old image has started on it."""
+    same data. These go back later, and must not write once old code has started on it."""
     placement = project.record["placement"]
     entries = {name: _list_unreleased(project, name) for name in services if has_census(project, name)}
     returning = {name for name, own in entries.items() if own}

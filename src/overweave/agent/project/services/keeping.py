@@ -34,7 +34,7 @@ class KeepingOrder(TypedDict):
     - ``replicas``: how many containers each is to have here.
     - ``overlapping``: those whose `update_config` has them start first, so that none can restart in place.
     - ``returning``: those that come back after a drain or a failure, and get the files that they have left.
-    - ``compared``: those that an undo gives their former image only if their files are unchanged.
+    - ``compared``: those that an undo gives their former code only if their files are unchanged.
     - ``is_undo``: they go back after a failure.
     """
 

@@ -19,9 +19,10 @@ from overweave.agent.project.containers.ports import is_listening, list_served_p
 from overweave.agent.project.containers.written_files import Copied
 from overweave.agent.project.data.rescues import rescue_files
 from overweave.agent.project.readiness.health_checks import check_unchecked
-from overweave.agent.project.readiness.waiting import Expectation, await_container
+from overweave.agent.project.readiness.problems import Expectation
+from overweave.agent.project.readiness.waiting import await_container
 from overweave.agent.project.readiness.watching import Watch, WatchFailure, watch_containers
-from overweave.agent.project.readiness.work import StillAtWork
+from overweave.agent.project.readiness.work import AT_WORK_HINT, StillAtWork, await_work, list_preparing
 from overweave.agent.runtime.serving import hide_containers
 
 from .draining import Drain
@@ -167,7 +168,7 @@ def replace_containers(
             visited = (r for r in switching if r.is_visited and r.has_pilots and r.leaving)
             visits = StandbyVisits(project, {key: r.service for r in visited for key in r.new})
         except BaseException:
-            _remove_others(project, [rollout.service for rollout in active])
+            _remove_others(project, [rollout.service for rollout in active], seconds)
             raise
         failed += _switch_over(project, switching, visits, seconds)
         for rollout in active:
@@ -281,7 +282,7 @@ def _start_successors(
     for rollout in starting:
         rollout.trial = 0
         if rollout.service in failed:
-            _remove_containers(rollout.new)
+            _remove_containers({*rollout.new} - {*_list_working(project, [rollout.service], seconds)})
             project.record["journal"].pop(rollout.service)
     return failed
 
@@ -378,18 +379,31 @@ def _close_journal(project: HostProject, services: Iterable[str]) -> None:
     project.save_record()
 
 
-def _remove_others(project: HostProject, services: Sequence[str]) -> None:
-    """Remove the containers that the journal does not keep."""
+def _list_working(project: HostProject, services: Collection[str], seconds: float) -> list[str]:
+    """Give the containers that the journal does not keep so many ``seconds`` from their start to finish their
+    work, and return those that have not."""
+    kept = {key for ids in project.record["journal"].values() for key in ids}
+    return await_work(project, list_preparing(project, services, kept), seconds)
+
+
+def _remove_others(project: HostProject, services: Sequence[str], seconds: float) -> None:
+    """Remove the containers that the journal does not keep, unless they are at work."""
     journal = project.record["journal"]
-    entries = project.list_entries(journal.keys() & services)
+    spared = _list_working(project, journal.keys() & services, seconds)
+    entries = (
+        entry for entry in project.list_entries(journal.keys() & services) if entry["Id"] not in spared
+    )
     _remove_containers(
         entry["Id"] for entry in entries if entry["Id"] not in journal[get_label(entry, "service")]
     )
     _close_journal(project, services)
 
 
-def settle_updates(project: HostProject, drain: float, copied: Copied) -> None:
-    """End the updates that were cut off: undo them before their switch, and finish them after it."""
+def settle_updates(project: HostProject, drain: float, copied: Copied, seconds: float) -> None:
+    """End the updates that were cut off: undo them before their switch, and finish them after it. Raises
+    `StillAtWork` for a container that needs more than so many ``seconds``."""
+    if _list_working(project, project.record["journal"], seconds):
+        raise StillAtWork("a container of the update that was cut off is still at work", "", AT_WORK_HINT)
     clear_leftovers(project, project.record["started"])
     leaving: list[Any] = []
     for service, kept in project.record["journal"].items():

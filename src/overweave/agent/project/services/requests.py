@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from overweave.agent.model.mount_paths import is_anonymous
 from overweave.agent.model.needs import Inputs
@@ -23,9 +23,12 @@ from overweave.agent.project.comparison.mending import clear_leftovers, find_bro
 from overweave.agent.project.comparison.recording import Definitions, record_shapes
 from overweave.agent.project.containers.ports import is_listening
 from overweave.agent.project.containers.written_files import Copied
+from overweave.agent.project.data.census import has_census
 from overweave.agent.project.data.contents import inspect_data, observe_data
+from overweave.agent.project.data.heirs import hand_over_rescues
 from overweave.agent.project.data.places import locate_data
-from overweave.agent.project.data.rescues import hand_over_rescues, rescue_files, review_rescues
+from overweave.agent.project.data.placing import measure_size
+from overweave.agent.project.data.rescues import rescue_files, review_rescues
 from overweave.agent.project.data.users import index_mounts, list_used_keys
 from overweave.agent.project.files.origins import read_signature
 from overweave.agent.project.files.shipping import delete_unused_files
@@ -73,8 +76,6 @@ def start_services(
     if keeping["is_undo"]:
         _announce_stops(held)
         stop_unless_changed(project, services)
-    else:
-        censuses.list_files(definitions, services, keeping["compared"])
     unchanged = {
         name for name in services.keys() & before if before[name]["settings"] == services[name]["settings"]
     }
@@ -94,6 +95,10 @@ def start_services(
             record["outdated"].append(name)
         elif must_restart:
             restarted.append(name)
+    if not keeping["is_undo"]:
+        censuses.list_files(definitions, services, keeping["compared"])
+        for name in (name for name in services if has_census(project, name)):
+            services[name]["has_other_code"] = True
     remade = {*forced, *broken} - {*record["outdated"]}
     record["outdated"] += sorted(remade)
     restarted = [name for name in restarted if name not in remade]
@@ -284,11 +289,23 @@ def remove_services(
         project.save_record()
 
 
-def remove_volumes(project: HostProject) -> None:
-    """Remove the project's volumes and shipped files. Its record goes, too, unless data remains."""
+def _list_volumes(project: HostProject) -> list[Any]:
     own = {locate_data(project, key).volume for key in project.record["data"] if is_anonymous(key)}
     volumes = project.engine.get("/volumes")["Volumes"] or ()
-    if names := [v["Name"] for v in volumes if get_label(v, "project") == project.name or v["Name"] in own]:
+    return [v for v in volumes if get_label(v, "project") == project.name or v["Name"] in own]
+
+
+def measure_volumes(project: HostProject) -> dict[str, int | None]:
+    """Return the bytes of each volume that `remove_volumes` removes; None if its files lie elsewhere."""
+    return {
+        v["Name"]: measure_size(v["Mountpoint"]) if v["Driver"] == "local" and not v.get("Options") else None
+        for v in _list_volumes(project)
+    }
+
+
+def remove_volumes(project: HostProject) -> None:
+    """Remove the project's volumes and shipped files. Its record goes, too, unless data remains."""
+    if names := [volume["Name"] for volume in _list_volumes(project)]:
         run_program("the volumes can't be removed", "docker", "volume", "rm", *names)
     _remove_files(project)
 

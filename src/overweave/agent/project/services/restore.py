@@ -20,7 +20,8 @@ from overweave.agent.project.data.places import locate_data
 from overweave.agent.project.data.seals import compute_fingerprint
 from overweave.agent.project.files.mount_labels import label_mounts
 from overweave.agent.project.files.origins import has_files
-from overweave.agent.project.readiness.waiting import Expectation, await_container
+from overweave.agent.project.readiness.problems import Expectation
+from overweave.agent.project.readiness.waiting import await_container
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

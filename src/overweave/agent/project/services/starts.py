@@ -15,7 +15,7 @@ from overweave.agent.project.base.host_project import ENVIRONMENT, HostProject, 
 from overweave.agent.project.base.labels import has_selinux
 from overweave.agent.project.base.overrides import override_services
 from overweave.agent.project.base.state import STOPPED, get_label, get_name
-from overweave.agent.project.data.rescues import hand_over_rescues
+from overweave.agent.project.data.heirs import hand_over_rescues
 from overweave.agent.project.files.mount_labels import label_mounts
 from overweave.agent.runtime.serving import hide_containers, read_passes
 

@@ -9,7 +9,7 @@ from overweave.agent.project.base.host_project import HostProject
 from overweave.agent.project.base.state import get_label, parse_time
 from overweave.agent.project.containers.port_settings import PortMove, find_port_move, read_port_settings
 from overweave.agent.project.containers.ports import exposes_tcp_port, list_served_ports
-from overweave.agent.project.readiness.waiting import CRASH_SECONDS
+from overweave.agent.project.readiness.problems import CRASH_SECONDS
 
 from .protocols import OTHER_PORTS
 
