@@ -1,3 +1,3 @@
 """Container networks and Compose projects across plain Docker hosts."""
 
-__version__ = "0.9.1"
+__version__ = "0.9.2"
