@@ -31,6 +31,7 @@ from overweave.remote.steps import Stage, Step
 from .decisions import Decisions
 from .files import FilePlanner
 from .mending import UNCONFIRMED
+from .outcomes import find_new_images
 from .removals import Handovers
 from .starts import StartFinder, Starts
 from .turns import Turn, list_turns, list_waves
@@ -211,9 +212,10 @@ class StartPlanner:
             or bundle.unselected
             or idle & reached.difference(names)
         )
+        images = {name: f"gets {new}" for name, (_, new) in find_new_images(self.decided, names).items()}
         return StartServices(
             host,
-            "; ".join(f"{name} {self.starts[name, host]}" for name in names),
+            "; ".join(f"{name} {images.get(name, self.starts[name, host])}" for name in names),
             bundle.remote,
             names,
             self.states[host].list_running(staying),
