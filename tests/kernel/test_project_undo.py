@@ -17,6 +17,8 @@ from tests.kernel.test_project_data import Shop
 
 from overweave.agent.model.placement import STATE_FOLDER
 from overweave.core.errors import OverweaveError
+from overweave.projects.change.returns import locate_new_code
+from overweave.projects.survey.facts import survey_project
 
 pytestmark = pytest.mark.kernel
 
@@ -189,6 +191,11 @@ def test_service_that_writes_only_when_it_stops_stays_and_the_others_go_back(blo
         "shop is only partly undone: web stays at the new version, because /uploads/index"
     )
     assert (second, blog.list_images()) == ("worker has gone back to release 1", ["web:2", "worker:1"])
+
+
+def test_code_of_a_finished_release_is_no_longer_other_code(blog):
+    blog.begin().release(2)
+    assert not locate_new_code(survey_project(tool.open_session(blog.hosts), "shop"))
 
 
 def test_variable_may_choose_other_code_and_a_label_can_not(blog):

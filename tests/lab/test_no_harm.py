@@ -91,8 +91,7 @@ def bed(tmp_path_factory):
 
 @pytest.fixture
 def play(bed):
-    """Return the function that plays a case in both ways side by side, and returns our result and
-    Compose's."""
+    """Return the function that plays a case in both ways at once, and returns our result and Compose's."""
     ways = Ours(bed, "shop"), Plain(bed, "plain")
 
     def play_both(case):

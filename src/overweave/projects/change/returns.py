@@ -92,8 +92,7 @@ def _list_data_ties(project: ProjectPlan, states: States, comparisons: Compariso
 
 
 def _list_code_ties(project: ProjectPlan, states: States) -> Iterator[Tie]:
-    """Yield the services that mount shipped files of one with new code. Their way back would give it the
-    old."""
+    """Yield the services that mount the new code of another. Their way back would give it the old."""
     services = project.bundle.services
     shipped = group_by_key(
         (m.path, name) for name, own in services.items() for m in own.mounts.values() if m.scope

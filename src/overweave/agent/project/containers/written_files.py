@@ -25,9 +25,10 @@ Copied = Mapping[str, Sequence[str]]
 """By service, the paths in its containers to which Compose copies configs and secrets."""
 FOREIGN = re.compile(
     r"^/(dev|proc|sys|(var/)?(run|lock))/"
-    r"|^/(\.dockerenv|\.overweave-deleted\.json|etc/(hosts|hostname|mtab|resolv\.conf)|(usr/)?sbin/docker-init)$"
+    r"|^/\.(dockerenv|overweave-deleted\.json)$"
+    r"|^/(etc/(hosts|hostname|mtab|resolv\.conf)|(usr/)?sbin/docker-init)$"
 )
-"""What Docker puts there, and what only means something to running processes."""
+"""What Docker or a rescue puts there, and what only means something to running processes."""
 SCRATCH = re.compile(
     # Temporary files, caches and logs.
     r"/(te?mp|\.?cache|\.npm|__pycache__|logs?)/|\.(pid|lock|sock|pyc)$"

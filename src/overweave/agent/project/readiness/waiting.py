@@ -188,8 +188,7 @@ def is_ready_now(
 
 
 def _may_have_lacked_calls(container: Any, service: str, expectation: Expectation, interval: float) -> bool:
-    """Return whether our own hold may be why a container that listens fails a check with this
-    ``interval``."""
+    """Return whether our own hold may be why a container fails its check, which has this ``interval``."""
     has_address = any(endpoint.get("IPAddress") for endpoint in list_endpoints(container).values())
     if not (expectation.role in (SERVER, AWAITED) and has_address and list_served_ports(container)):
         return False

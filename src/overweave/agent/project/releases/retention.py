@@ -55,6 +55,8 @@ def update_history(project: HostProject, history: History, prunes: bool) -> None
     fill_reserve()
     attribute_old_files(project)
     project.record["history"] = history
+    for name in project.record["started"].keys() - {*history["unfinished"]}:
+        project.record["started"][name].pop("has_other_code", None)
     mounted = {name for version in history["running"].values() for name in version["images"]} - {""}
     users = {entry["ImageID"]: entry for entry in list_entries(project.engine, project.name)}
     in_use = {inspect_container_image(project, entry) for entry in users.values()}
