@@ -2,7 +2,7 @@
 
 import pytest
 
-from overweave.agent.project.containers.written_files import SCRATCH, has_own_files
+from overweave.agent.project.containers.written_files import FOREIGN, SCRATCH, has_own_files
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ from overweave.agent.project.containers.written_files import SCRATCH, has_own_fi
     ],
 )
 def test_what_stateless_images_write_is_scratch(path):
-    assert SCRATCH.search(path)
+    assert SCRATCH.search(path) or FOREIGN.search(path)
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ def test_what_stateless_images_write_is_scratch(path):
     ],
 )
 def test_anything_else_is_data(path):
-    assert not SCRATCH.search(path)
+    assert not (SCRATCH.search(path) or FOREIGN.search(path))
 
 
 AUTOSAVE = "/config/caddy/autosave.json"
