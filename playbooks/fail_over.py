@@ -104,7 +104,6 @@ def fail_over(
         runbook.Step("restore", f"shut {host} out, and restore the backup on {to}", restore_backup),
         runbook.Step("return", f"add {host} again, if it is back", take_back),
     ]
-    # The first step was once called start.
-    runbook.follow(steps, "check" if from_step == "start" else from_step, dry_run=dry_run)
+    runbook.follow(steps, from_step, dry_run=dry_run)
     if dry_run and from_step != "return":
         restore_backup()
