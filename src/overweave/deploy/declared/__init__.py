@@ -1,1 +1,1 @@
-"""Compares the networks that an inventory lists with the existing ones, and plans the steps between. Pure."""
+"""Compares the networks that an inventory lists with the existing ones, and plans and applies the steps."""
