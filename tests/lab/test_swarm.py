@@ -174,10 +174,9 @@ def test_rotate_secrets_replaces_swarm_join_token_and_ca(swarm):
 
 
 def await_anchor(swarm, host):
-    """Wait until the boot unit has started the anchor that Docker has given up. That takes seconds, but an
-    engine that joins the gossip may hang for a minute, and then each try may take 20 s."""
+    """Wait until the boot unit has started the anchor that Docker has given up."""
     try:
-        wait_for(lambda: swarm.do(host, "docker ps -q --filter name=overweave-anchor"), 180, "the anchor")
+        wait_for(lambda: swarm.do(host, "docker ps -q --filter name=overweave-anchor"), 60, "the anchor")
     except DeadlineExceeded as error:
         error.add_note(swarm.do(host, "journalctl -u overweave-boot -u docker -n 60 --no-pager"))
         raise
