@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.harness.tiers import skip_for_lack_of
 from tests.lab import swarms
 from tests.lab.bed import CHECKOUT, open_bed
 from tests.lab.host_state import diff_persistent_state
@@ -32,8 +33,9 @@ BOOT_UNIT_COMMAND = "$(sed -n 's/^ExecStart=//p' /etc/systemd/system/overweave-b
 
 def extract_release(release, folder):
     """Extract a release into a folder, and return the arguments of `Bed.run` that run its code."""
-    archive = subprocess.run(("git", "archive", release), cwd=CHECKOUT, capture_output=True)
-    assert archive.returncode == 0, f"this clone lacks {release}: git fetch --unshallow"
+    archive = subprocess.run(f"git archive {release}", shell=True, cwd=CHECKOUT, capture_output=True)
+    if archive.returncode:
+        skip_for_lack_of("the commits of earlier releases, which a clone gets by `git fetch --unshallow`")
     subprocess.run(("tar", "-x", "-C", folder), input=archive.stdout, check=True)
     environment = {"PYTHONPATH": str(folder / "src")}
     where = (sys.executable, "-c", "import overweave; print(overweave.__file__)")
