@@ -9,7 +9,6 @@ import sys
 
 import pytest
 from tests.kernel.project_fleet import tool
-from tests.lab.bed import CHECKOUT
 from tests.lab.test_released import extract_release
 from tests.unit.projects.checkouts import LAPTOP, MAC, RUNNERS, check_out
 
@@ -19,6 +18,16 @@ from overweave.projects.releases.history import find_history
 from overweave.projects.survey.facts import survey_project
 
 pytestmark = pytest.mark.kernel
+FORMER_UP = """\
+import pathlib, sys, types
+from tests.kernel.project_fleet import hosts, tool
+name, pid, folder = sys.argv[1:]
+host = object.__new__(hosts.Host)
+vars(host).update(name=name, on_send=lambda data: data, kills_programs=False, _programs=[], _answers={})
+host._keeper = types.SimpleNamespace(pid=pid)
+tool.run_steps([host], tool.plan_words([host], pathlib.Path(folder), "").plan.steps)
+"""
+"""Runs `up` of 3113de0b by that release's own test helpers, on the host whose keeper has some pid."""
 SERVICES = {
     "db": {"image": "web", "volumes": ["./init.sql:/init.sql:ro"], "secrets": ["key"], "env_file": "db.env"},
     "web": {
@@ -202,10 +211,8 @@ def test_project_of_an_earlier_version_restarts_nothing_and_can_be_corrected(tea
     with monkeypatch.context() as patch:
         patch.setenv("PATH", os.defpath)
         environment = extract_release("3113de0b", old)["environment"] | {"PATH": "/nonexistent"}
-    command = (sys.executable, "-m", "tests.kernel.project_fleet.former_up", team.host.name)
-    subprocess.run(
-        (*command, team.host.root.parent.name, deployer), cwd=CHECKOUT, env=environment, check=True
-    )
+    words = team.host.name, team.host.root.parent.name, deployer
+    subprocess.run((sys.executable, "-c", FORMER_UP, *words), cwd=old, env=environment, check=True)
     assert team.locate(f"www/{machines[0].litter[0]}").exists()
 
     assert (team.type(successor), team.type(deployer), team.count_releases()) == (set(), set(), 1)

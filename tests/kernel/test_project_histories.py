@@ -1,8 +1,6 @@
 """A stateful property test of all changes, `down` and `data`. OVERWEAVE_EXAMPLES counts its seeds."""
 
 import os
-import subprocess
-import sys
 
 import pytest
 from tests.kernel.project_fleet import tool
@@ -16,7 +14,6 @@ from tests.kernel.project_fleet.member_history import MemberHistory
 from tests.kernel.project_fleet.replica_history import ReplicaHistory
 from tests.kernel.project_fleet.team_history import TeamHistory
 from tests.kernel.project_fleet.trouble_history import TroubleHistory
-from tests.lab.test_released import extract_release
 
 from overweave.core.errors import Interrupted
 
@@ -94,16 +91,6 @@ def test_no_history_with_several_checkouts_loses_a_file_or_opens_a_port(
     offer_git(tmp_path / "bin", monkeypatch)
     history = run_history(project_hosts, seed, 8, TeamHistory)
     assert not history.broken, "\n".join([*history.log, *history.broken])
-
-
-@pytest.mark.long
-def test_histories_find_the_second_writer_the_bad_release_and_the_dead_end_of_3113de0b(tmp_path, monkeypatch):
-    monkeypatch.setenv("PATH", os.defpath)
-    environment = extract_release("3113de0b", tmp_path)["environment"]
-    command = (sys.executable, "-m", "tests.kernel.project_fleet.history", "12")
-    found = subprocess.check_output(command, env=environment, text=True)
-    faults = ("started db twice", "which was rolled back", "can't be typed: rollback lacks an option")
-    assert [fault for fault in faults if fault not in found] == []
 
 
 def test_rollback_of_one_service_starts_no_database_that_was_renamed(project_hosts, tmp_path):

@@ -1,10 +1,8 @@
-"""Reads command lines with the tasks' real options, and opens sessions on the hosts. It also works with the
-code of 3113de0b."""
+"""Reads command lines with the tasks' real options, and opens sessions on the hosts."""
 
 from __future__ import annotations
 
 from functools import cache
-from importlib.util import find_spec
 from pathlib import Path
 
 from invoke.exceptions import ParseError
@@ -15,18 +13,10 @@ from overweave.cli.shell.collection import collect
 from overweave.core.errors import UsageError
 from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
+from overweave.fleet.session import Session
 from overweave.inventory.load import parse_fleet
 from overweave.remote.facts.fleet import FleetFacts
-
-IS_FORMER = not find_spec("overweave.projects.change")
-"""Whether the code is that of 3113de0b, in which the histories must find its known faults."""
-if IS_FORMER:
-    from overweave.overlay.session import Session
-
-    from overweave.remote.lock import FleetLock
-else:
-    from overweave.fleet.session import Session
-    from overweave.remote.host_lock import FleetLock
+from overweave.remote.host_lock import FleetLock
 
 
 @cache

@@ -1,8 +1,5 @@
 """Random histories of two projects. promises.py and clients.py have what must hold throughout, and each event
-here says what must hold after it.
-
-As a program, it prints the broken promises that some seeds find.
-"""
+here says what must hold after it."""
 
 from __future__ import annotations
 
@@ -11,10 +8,10 @@ import os
 import random
 import re
 import shutil
-import sys
 import tempfile
 from pathlib import Path
 
+from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.checkout import (
     HIDING_CHANGES,
     MOUNTS,
@@ -32,10 +29,8 @@ from tests.kernel.project_fleet.operator import (
     CUT,
     DONE,
     FAILED,
-    IS_FORMER,
     REFUSED,
     Operator,
-    tool,
 )
 from tests.kernel.project_fleet.promises import ADOPTED_TIME, ROLES
 from tests.kernel.project_fleet.remedies import list_remedies
@@ -57,11 +52,18 @@ WEIGHTS = {
     "restore_backup": 1,
     "lose_data": 1,
     "take_host_away": 1,
+    "run_down": 1,
+    "prune_copies": 1,
+    "run_fail_over": 2,
+    "run_restart": 1,
+    "crash_container": 2,
+    "recreate_by_hand": 2,
+    "run_by_hand": 2,
+    "restart_engine": 1,
+    "hide_data": 3,
+    "share_data": 2,
+    "lose_host_during_move": 2,
 }
-if not IS_FORMER:
-    WEIGHTS |= {"run_down": 1, "prune_copies": 1, "run_fail_over": 2, "run_restart": 1}
-    WEIGHTS |= {"crash_container": 2, "recreate_by_hand": 2, "run_by_hand": 2, "restart_engine": 1}
-    WEIGHTS |= {"hide_data": 3, "share_data": 2, "lose_host_during_move": 2}
 STATELESS = ("api", "blog")
 API_IS_BACK = r"shop is back at release|api\b.* has gone back to release"
 
@@ -84,11 +86,10 @@ class History(Operator):
         super().__init__(hosts, folder / "shop", random.Random(seed))
         self.awaits_adoption = self.has_lost_data = False
         self.last_command, self.rejected, self.drained = ["up"], set(), []
-        self.has_left_line, self.network = False, None
-        if not IS_FORMER:
-            self.log.append(f"network: {(kind := [*KINDS][seed % len(KINDS)])}")
-            self.network = KINDS[kind](NETWORK).add_hosts(hosts)
-            self.clients = Clients(self.broken, self.network)
+        self.has_left_line = False
+        self.log.append(f"network: {(kind := [*KINDS][seed % len(KINDS)])}")
+        self.network = KINDS[kind](NETWORK).add_hosts(hosts)
+        self.clients = Clients(self.broken, self.network)
         self.checkout = Checkout(self.folder, self.random.choice(MOUNTS))
         self.checkout.write()
         write_blog(folder / "blog", 0)
@@ -105,7 +106,7 @@ class History(Operator):
 
     def play(self, *events):
         for name in events:
-            if self.broken and not IS_FORMER:
+            if self.broken:
                 break
             getattr(self, name)()
             self.examine_files()
@@ -314,13 +315,12 @@ class History(Operator):
 
     def reinstall_host(self, host):
         host.wipe()
-        if self.network:
-            self.network.add_hosts([host])
+        self.network.add_hosts([host])
 
     def take_host_away(self):
         if self.away or self.is_settled:
             self.away, self.is_settled = None if self.away else self.random.choice(self.hosts), False
-            self.skips = not IS_FORMER and self.random.random() < 0.6
+            self.skips = self.random.random() < 0.6
             self.log.append(f"away: {self.away and self.away.name}, skipped: {self.skips}")
 
     # Commands.
@@ -374,12 +374,9 @@ class History(Operator):
         for host, container in self.list_running("web"):
             if code not in host.read_files(container.mounts[0]["Source"]).values():
                 self.broken.append(f"the code has not arrived on {host.name}")
-        if not IS_FORMER:
-            again = tool.run_command(
-                self.open_session(), ComposeSource(self.folder), self.typed, dry_run=True
-            )
-            if again.plan:
-                self.broken.append(f"a second run has more to do: {[*map(str, again.plan.steps)]}")
+        again = tool.run_command(self.open_session(), ComposeSource(self.folder), self.typed, dry_run=True)
+        if again.plan:
+            self.broken.append(f"a second run has more to do: {[*map(str, again.plan.steps)]}")
 
     def choose_up(self):
         if self.random.random() < 0.2:
@@ -461,7 +458,7 @@ class History(Operator):
             self.broken.append(f"a drain has changed versions from {before} to {after}")
         host = next(host for host in self.hosts if host.name == name)
         staying = [c.service for c in host.engine.containers if c.is_running and c.service in STATELESS]
-        if staying and not undoes and not IS_FORMER:
+        if staying and not undoes:
             self.broken.append(f"a drain has left {staying} on {name}")
 
     def follow_check(self):
@@ -588,13 +585,3 @@ def run_history(hosts, seed, events, kind=History):
 def open_hosts():
     with contextlib.ExitStack() as stack:
         yield [stack.enter_context(contextlib.closing(Host(name))) for name in "abc"]
-
-
-if __name__ == "__main__":
-    with open_hosts() as all_hosts:
-        for number in range(int(sys.argv[1])):
-            print(
-                *(f"seed {number}: {line}\n" for line in run_history(all_hosts, number, 30).broken),
-                sep="",
-                end="",
-            )

@@ -7,8 +7,9 @@ import itertools
 import re
 import shlex
 
+from tests.kernel.project_fleet import tool
 from tests.kernel.project_fleet.clients import Clients
-from tests.kernel.project_fleet.commands import IS_FORMER, open_session
+from tests.kernel.project_fleet.commands import open_session
 from tests.kernel.project_fleet.disks import list_missing_disks, read_all_files, uses_disk
 from tests.kernel.project_fleet.promises import ROLES, Witness
 from tests.kernel.project_fleet.remedies import (
@@ -22,14 +23,10 @@ from tests.kernel.project_fleet.remedies import (
 
 from overweave.core.compose import ComposeSource
 from overweave.core.errors import ConnectionProblem, OverweaveError, Refused, UsageError
-
-if IS_FORMER:
-    from tests.kernel.project_fleet import former_tool as tool
-else:
-    from tests.kernel.project_fleet import tool
+from overweave.projects.data.listing import plan_pruning
 
 MAX_REMEDIES = 6
-CARE = 0 if IS_FORMER else 0.6
+CARE = 0.6
 """The share of commands after whose refusals the operator follows the first remedy, and not just any."""
 DONE, FAILED, CUT, REFUSED = "done", "failed", "cut", "refused"
 
@@ -120,8 +117,6 @@ class Operator(Witness):
         return False
 
     def prune_copies(self, cuts=0.3):
-        from overweave.projects.data.listing import plan_pruning
-
         steps = plan_pruning(tool.list_data_rows(self.present)).steps
         self.log.append(f"prune {[(step.host, step.path) for step in steps]}")
         self.run_plan(steps, cuts)
@@ -176,8 +171,7 @@ class Operator(Witness):
         finally:
             for host in self.hosts:
                 host.on_send, host.engine.fails_to_start = lambda data: data, False
-        if not IS_FORMER:
-            self._examine_stops(ran.planned)
+        self._examine_stops(ran.planned)
         return DONE
 
     def explains_failure(self, error):

@@ -42,7 +42,8 @@ def test_what_stateless_images_write_is_scratch(path):
     ],
 )
 def test_anything_else_is_data(path):
-    assert not (SCRATCH.search(path) or FOREIGN.search(path))
+    assert not SCRATCH.search(path)
+    assert not FOREIGN.search(path)
 
 
 AUTOSAVE = "/config/caddy/autosave.json"
