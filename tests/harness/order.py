@@ -14,6 +14,8 @@ from tests.lab.marks import CURRENT_ID
 from xdist.scheduler import LoadFileScheduling
 
 MAX_WORKERS = 6
+UNSHARDED = pytest.StashKey[list]()
+"""The selected tests of all shards."""
 MIXED_STATE_FILES = (
     "packages preflight_hosts refusals preflight_pairs apply_networks commands access swarm batches "
     "interrupt audit hostile lock take_back ssh drop_in names firewalld_reload"
@@ -89,6 +91,7 @@ def pytest_collection_modifyitems(config, items):
     groups = {}
     for item in sorted(items, key=rank):
         groups.setdefault(find_group(item.nodeid), []).append(item)
+    config.stash[UNSHARDED] = items[:]
     number, count = config.getoption("shard") or (1, 1)
     step = -1 if config.getoption("reverse") else 1
     items[:] = [item for group in list(groups.values())[number - 1 :: count] for item in group[::step]]

@@ -1,13 +1,19 @@
-"""A pytest plugin that records the time of each test and fixture, and each failure, as the run goes."""
+"""A pytest plugin that records the time of each test and fixture, and each failure, as the run goes.
 
+With `--resume`, a run adds to its folder, and leaves out the tests that have passed there.
+"""
+
+import csv
 import os
 import time
 from collections import Counter
 from pathlib import Path
 
 import pytest
+from tests.harness import machine
+from tests.harness.order import UNSHARDED
 
-TIMES_FILE, FAILURES_FILE = "times.tsv", "failures.txt"
+TIMES_FILE, FAILURES_FILE, TESTS_FILE = "times.tsv", "failures.txt", "tests.tsv"
 COLUMNS = ("at", "worker", "seconds", "kind", "result", "name")
 MIN_FIXTURE_SECONDS = 0.05
 """Quicker fixtures get no row. Their time still counts for their test."""
@@ -16,6 +22,20 @@ SUMMARY_ROWS = 8
 
 def pytest_addoption(parser):
     parser.addoption("--record", type=Path, metavar="FOLDER", help=f"write {TIMES_FILE} and {FAILURES_FILE}")
+    parser.addoption("--resume", action="store_true", help="run only what has not passed in that folder")
+
+
+def read_results(folder):
+    """Return a row for each time that a test has ended in a folder's runs. A stop may have cut the last."""
+    if not (folder / TIMES_FILE).exists():
+        return []
+    with (folder / TIMES_FILE).open(encoding="utf-8") as file:
+        whole = (line for line in file if line.endswith("\n"))
+        return [
+            row
+            for row in csv.DictReader(whole, dialect="excel-tab", quoting=csv.QUOTE_NONE)
+            if row["kind"] == "test"
+        ]
 
 
 def pytest_configure(config):
@@ -23,7 +43,37 @@ def pytest_configure(config):
         config.pluginmanager.register(FixtureTimer())
         # A worker of pytest-xdist has an input, and sends its reports to the process that has none.
         if not hasattr(config, "workerinput"):
-            config.pluginmanager.register(RunRecorder(folder))
+            config.pluginmanager.register(RunRecorder(folder, resumes=config.getoption("resume")))
+        if config.getoption("resume"):
+            config.pluginmanager.register(Resumer(config, folder))
+    elif config.getoption("resume"):
+        raise pytest.UsageError("--resume needs --record FOLDER")
+
+
+class Resumer:
+    """Leaves out the tests that have passed, and lists those of all shards with their tiers."""
+
+    def __init__(self, config, folder):
+        self.folder, self.given = folder, getattr(config, "workerinput", {})
+        # All workers must collect the same tests, also one that replaces another in the middle of the run.
+        self.passed = self.given["passed"] if self.given else self._list_passed()
+
+    def _list_passed(self):
+        return [row["name"] for row in read_results(self.folder) if row["result"] == "passed"]
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_configure_node(self, node):
+        node.workerinput["passed"] = self.passed
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_collection_modifyitems(self, config, items):
+        yield
+        if self.given.get("workerid", "gw0") == "gw0":
+            lines = (f"{machine.find_tier(item)}\t{item.nodeid}\n" for item in config.stash[UNSHARDED])
+            (self.folder / TESTS_FILE).write_text("".join(lines), encoding="utf-8")
+        passed = set(self.passed)
+        config.hook.pytest_deselected(items=[item for item in items if item.nodeid in passed])
+        items[:] = [item for item in items if item.nodeid not in passed]
 
 
 class FixtureTimer:
@@ -65,13 +115,14 @@ class FixtureTimer:
 class RunRecorder:
     """Writes the two files, and ends the run with the slowest items. A test's time includes its fixtures."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, *, resumes):
         self.folder, self.started = folder, time.monotonic()
         self.files, self.tests, self.fixtures = Counter(), Counter(), Counter()
         self.results, self.worker_ends = {}, {}
         folder.mkdir(parents=True, exist_ok=True)
-        (folder / TIMES_FILE).write_text("\t".join(COLUMNS) + "\n")
-        (folder / FAILURES_FILE).write_text("")
+        if not (resumes and (folder / TIMES_FILE).exists()):
+            (folder / TIMES_FILE).write_text("\t".join(COLUMNS) + "\n")
+            (folder / FAILURES_FILE).write_text("")
 
     def pytest_runtest_logreport(self, report):
         # The report about a worker that died is not from `FixtureTimer`.
@@ -82,7 +133,7 @@ class RunRecorder:
         for fixture, phase, seconds in getattr(report, "fixture_times", ()):
             self.fixtures[fixture] += seconds
             self._write_row(worker, seconds, phase, "-", fixture)
-        if not report.passed:
+        if not report.passed and self.results.get(name) != "failed":
             self.results[name] = report.outcome
         if report.failed:
             self._append(FAILURES_FILE, f"=== {name} ({report.when})\n{report.longreprtext}\n\n")
