@@ -154,12 +154,22 @@ by_hand() { # ID: whether somebody has stopped it, or never started it. Only Doc
   # An engine that finds its containers alive, as one whose last process was killed, stops them before it
   # answers anybody, and then takes that for somebody's will (20.10, daemon.restore; measured).
   ended=$(sed -n 's/.*"FinishedAt":"\([^"]*\)".*/\1/p' "$config")
-  ended=$(date -d "${ended:-none}" +%s%N 2> /dev/null) && began=$(moment ExecMainStartTimestamp) &&
-    ready=$(moment ActiveEnterTimestamp) && [ "$ended" -ge "$began" ] && [ "$ended" -lt "$ready" ] && return 1
-  return 0
+  ended=$(date -d "${ended:-none}" +%s%N 2> /dev/null) || return 0
+  ! { print_engine_start; cat "$once" 2> /dev/null; } | is_within "$ended"
+}
+
+print_engine_start() { echo "$(moment ExecMainStartTimestamp) $(moment ActiveEnterTimestamp)"; }
+
+is_within() { # MOMENT: whether it lies between the two moments of a line of the input
+  while read -r first last; do
+    [ "$last" ] && [ "$1" -ge "$first" ] && [ "$1" -lt "$last" ] && return
+  done
+  false
 }
 
 restart_engine() {
+  # systemd knows only the engine's last start, and by_hand needs this one, too.
+  print_engine_start >> "$once"
   systemctl daemon-reload
   # Else these starts may exceed systemd's limit.
   systemctl reset-failed docker.service

@@ -48,7 +48,9 @@ esac
 SYSTEMCTL_STUB = """\
 #!/bin/sh
 # As on a host in China.
-at() { if [ "$TZ" = UTC ]; then echo "Sun 2026-11-22 09:$1 UTC"; else echo "Sun 2026-11-22 17:$1 CST"; fi; }
+day="Sun 2026-11-22"
+[ ! -e "$ENGINE/restarted" ] || day="Mon 2026-11-23"
+at() { if [ "$TZ" = UTC ]; then echo "$day 09:$1 UTC"; else echo "$day 17:$1 CST"; fi; }
 case "$*" in
 "--quiet is-failed docker.service") [ -e "$ENGINE/failed" ] ;;
 "--quiet is-active docker.service") [ ! -e "$ENGINE/stopped" ] ;;
@@ -313,6 +315,17 @@ def test_container_stopped_during_engine_startup_is_started(host):
     """After dockerd was killed, Docker marks such a container as manually stopped."""
     (host.given_up(**MANUALLY_STOPPED, FinishedAt="2026-11-22T09:43:53.741496462Z") / "quiet").touch()
     assert host.run() == (0, ["started app: Docker did not, and nobody had stopped it", "all there"])
+
+
+@pytest.mark.parametrize(("stopped", "is_started"), [("09:43:53.7Z", True), ("09:43:58.7Z", False)])
+def test_own_restart_of_the_engine_keeps_in_mind_who_stopped_a_container(host, stopped, is_started):
+    (host.given_up(**MANUALLY_STOPPED, FinishedAt=f"2026-11-22T{stopped}") / "quiet").touch()
+    (host.engine / "drop-ins").mkdir()
+    (host.engine / "drop-ins/no-store.conf").touch()
+    assert host.run() == (0, ["restarting the engine with its store"])
+    (host.engine / "restarted").touch()
+    assert host.run()[0] == 0
+    assert host.log() == ["restart", *[f"start {CONTAINER_ID}"] * is_started]
 
 
 def test_container_created_after_engine_start_is_not_started(host):
