@@ -1,4 +1,7 @@
-"""Tests that the manual stays short enough to read. Words are counted as by `wc -w`."""
+"""Tests that the guides stay short enough to read. Words are counted as by `wc -w`.
+
+The reference has no limit: it may be as long as clear sentences make it.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +26,8 @@ def test_each_guide_has_at_most_800_words():
     assert {name: words for name, words in lengths.items() if words > 800} == {}
 
 
-def test_manual_has_at_most_65000_words_and_25000_outside_the_reference():
+def test_manual_has_at_most_25000_words_outside_the_reference():
     assert count_words(*NARRATIVE.values()) <= 25_000
-    assert count_words(*PAGES.values()) <= 65_000
 
 
 def test_readme_has_at_most_700_words():
