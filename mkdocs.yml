@@ -23,7 +23,6 @@ nav:
       - on-the-hosts.md
       - logins.md
   - Release:
-      - change.md
       - releases.md
       - images.md
       - projects.md
@@ -44,9 +43,7 @@ nav:
       - leave.md
   - Check and fix:
       - check.md
-      - health.md
       - visits.md
-      - monitoring.md
       - troubleshooting.md
       - trace.md
   - Networks:

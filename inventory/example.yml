@@ -60,7 +60,7 @@ open_firewall: true           # Opens the network's ports in each host's firewal
                               # Without the key, Overweave keeps any rules that it added earlier up to date.
 
 monitor:                      # Installs the monitor, a service that keeps probing the network from each
-                              # host: docs/monitoring.md. The short form is `monitor: true`, and `monitor: false`
+                              # host: docs/alerts.md. The short form is `monitor: true`, and `monitor: false`
                               # removes the service. Without the key, installed monitors stay, and `up` starts them
                               # for a service with several replicas.
   listen: 127.0.0.1:9789      # The monitor serves its Prometheus metrics here. Give an address, a port, or both. The
