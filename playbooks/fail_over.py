@@ -3,18 +3,16 @@ Start a database elsewhere after the loss of its host.
 
 When: the host of a service with data does not answer, and you have a backup.
 
-Before: name all hosts, also the lost one. Only that host had the service's secrets, so go to the project's
-folder: your files stand in for the lost ones if they define the service as the running release does.
+Before: name all hosts, also the lost one, and go to the project's folder. [The guide](fail-over.md) says why,
+what the restore command must do, and what you do afterwards.
 
-What it does: the runbook shuts the lost host out, and restores the service on the other host before any
-client reaches it. No job runs, and all services keep their versions. If the lost host is back, the last step
-removes its old container and adds it again. Otherwise, run the same command later with `--from-step return`.
-[The guide](fail-over.md) says what the restore command must do, and what you do afterwards.
+What it does: the runbook checks the backup, shuts the lost host out, and restores the service on the other
+host. No job runs, and all services keep their versions. Its last step, `return`, adds the lost host again if
+that is back.
 
-Where it stops: if the host answers, if the service was not there, if the backup is empty, cut off or damaged,
-if the command would skip errors, or if the restore fails or changes nothing. The same command then begins
-anew, and sets aside what was restored. It also stops if the service has its data on a host that answers, as
-[after an earlier restore](reference/hosts.md#fail-over).
+Where it stops: if the host answers, or if the service was not there. It also
+[refuses](reference/hosts.md#fail-over) a backup that is not whole, a command that would skip errors, and a
+service that has its data on a host that answers. It fails if the restore fails or changes nothing.
 
 How to undo: the old data stays on the lost host, and `overweave up --place SERVICE=HOST --use-data SERVICE`
 goes back to it. What was written since the fail-over is not in it.

@@ -3,17 +3,15 @@ Patch and reboot hosts, one after the other, while their services run elsewhere.
 
 When: hosts that run services of `up` need updates or a reboot.
 
-What it does: the runbook checks the fleet, and asks. For each host, it then runs `drain`, the command of
-`--run` as root, and a reboot. Once the fleet is healthy again, `drain --undo` brings the services back. [The
-guide](patch.md) says which services move. A member of a cluster is stopped before the reboot and started
-after it, and a host with a sick one goes first.
+What it does: the runbook checks the fleet, and asks once before its first drain. For each host, it then runs
+`drain`, the command of `--run` as root, a reboot, and `drain --undo`. [The guide](patch.md) says which
+services move.
 
-Where it stops: if the first check fails, if `drain` refuses, if the data could not come back (that is checked
-before the drain and before the reboot), if the command fails, or if a host is not back after 15 minutes. Each
-container that was healthy before then has its `start_period` and 10 minutes to pass its check again, and the
-fleet 3 more minutes to be healthy.
+Where it stops: if the first check fails, if `drain` refuses, if moved data could not come back, if the
+command fails, or if the host and its services don't
+[recover in time](reference/hosts.md#the-turns-of-maintain-host).
 
-How to undo: `overweave drain HOST --undo`.
+How to undo: `overweave drain HOST --undo --move-data` brings the services back, with their data.
 """
 
 from collections.abc import Iterator
