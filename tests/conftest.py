@@ -11,8 +11,8 @@ import pytest
 sys.path.insert(0, str(Path(__file__).parents[1]))
 # Commands buffer their output for users, so they must do that here, too.
 os.environ.pop("PYTHONUNBUFFERED", None)
-# Tests wait for the lines of steps, and read them. Those of the brief progress remove this.
-os.environ["OVERWEAVE_PROGRESS"] = "steps"
+# Tests get the output that users get.
+os.environ.pop("OVERWEAVE_PROGRESS", None)
 # Or Hypothesis imports all of trio, which Selenium brings, in each run.
 os.environ["HYPOTHESIS_NO_PLUGINS"] = "1"
 

@@ -14,7 +14,7 @@ from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.cli.report.change_plan import render_applied_change, render_change_plan
 from overweave.cli.report.projects import render_placements, summarize_placements
 from overweave.cli.report.releases import render_releases
-from overweave.cli.report.terminal import STEPS_VARIABLE, SafeConsole
+from overweave.cli.report.terminal import SafeConsole
 from overweave.core.errors import FleetError
 from overweave.operations.down import TakeDown
 from overweave.operations.down_options import Removal
@@ -84,7 +84,7 @@ def test_start_update_rollback_and_drain_of_20_services_each_fit_two_screens(sho
     assert "as outdated" in drained
 
 
-def test_summary_names_what_stops_and_which_data_moves_but_no_bookkeeping(shop, monkeypatch):
+def test_summary_names_what_stops_and_which_data_moves_but_no_bookkeeping(shop):
     def summarize(command):
         outcome, output = shop.type(command, dry_run=True), io.StringIO()
         for part in (
@@ -98,7 +98,6 @@ def test_summary_names_what_stops_and_which_data_moves_but_no_bookkeeping(shop, 
         assert not [word for word in ("record", ": none", "Compose files") if word in text]
         return text
 
-    monkeypatch.delenv(STEPS_VARIABLE)
     shop.write_release(1)
     assert "postgres" in summarize(f"up {PLACE_OPTIONS}")
     shop.type(f"up {PLACE_OPTIONS}")

@@ -4,6 +4,16 @@ from __future__ import annotations
 
 import pytest
 
+from overweave.cli.report.terminal import STEPS_VARIABLE
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _print_every_step():
+    """Lab tests wait for the lines of steps, and read them."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv(STEPS_VARIABLE, "steps")
+        yield
+
 
 @pytest.fixture(scope="module", autouse=True)
 def _remove_unused_hosts(request, shared_hosts):

@@ -10,15 +10,13 @@ from overweave.cli.execution import progress as progress_module
 from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.cli.execution.progress import Progress
 from overweave.cli.execution.session import prompt_yes_no
-from overweave.cli.report.terminal import STEPS_VARIABLE
 from overweave.core.errors import Refused
 from overweave.core.protocols import Activity, StepStart, Wait
 
 
 @pytest.fixture
-def read_lines(monkeypatch, capsys):
+def read_lines(capsys):
     """Return a function that gives the new lines of stderr, without their times."""
-    monkeypatch.delenv(STEPS_VARIABLE)
     return lambda: [
         " ".join(line.rpartition(" s  ")[2].split()) for line in capsys.readouterr().err.splitlines()
     ]

@@ -71,7 +71,8 @@ def test_progress_line_keeps_space_between_long_host_label_and_message(capsys):
     assert output == "host1 -> host2 warning: packets get lost\n"
 
 
-def test_activity_that_goes_on_is_printed_once_in_a_pipe_that_asks_for_steps(capsys):
+def test_activity_that_goes_on_is_printed_once_in_a_pipe_that_asks_for_steps(capsys, monkeypatch):
+    monkeypatch.setenv("OVERWEAVE_PROGRESS", "steps")
     progress = Progress()
     for message in (*[Activity("waiting")] * 8, "done", "done", Activity("waiting")):
         progress("host1", message)

@@ -37,7 +37,8 @@ def test_only_warnings_and_other_output_stay_on_a_terminal():
     assert written.endswith("ending\r\x1b[K")
 
 
-def test_verbose_and_pipes_that_ask_for_steps_get_every_line():
+def test_verbose_and_pipes_that_ask_for_steps_get_every_line(monkeypatch):
+    monkeypatch.setenv("OVERWEAVE_PROGRESS", "steps")
     assert "\x1b[K" not in list_rows("VERBOSITY.set(Verbosity.VERBOSE)")[1]
     piped = subprocess.run((sys.executable, "-c", PROGRAM.format("")), capture_output=True, check=True)
     assert piped.stderr.count(b"\n") == 54

@@ -31,7 +31,7 @@ from overweave.agent.monitor import state
 from overweave.checks.proof.matrix import EncryptionTraffic, IsolationResult
 from overweave.cli.report.check import check_junit, check_metrics, check_page, check_text
 from overweave.cli.report.proof import prometheus
-from overweave.cli.report.terminal import STEPS_VARIABLE, SafeConsole
+from overweave.cli.report.terminal import SafeConsole
 from overweave.core.findings import error, warning
 
 
@@ -243,8 +243,7 @@ def test_metrics_keep_rare_failure_when_another_failure_has_many_failed_probes()
     assert "db" in [labels["container"] for labels, _ in found["probe_failed"]]
 
 
-def test_summary_leaves_out_only_the_counts_of_a_healthy_check(monkeypatch):
-    monkeypatch.delenv(STEPS_VARIABLE)
+def test_summary_leaves_out_only_the_counts_of_a_healthy_check():
     healthy = make_healthy_verdict(findings=(warning("disk", "the disk is nearly full"),))
     assert render_verdict_text(healthy, check_text.summarize_verdict).splitlines() == [
         "WARNING all hosts: the disk is nearly full",
