@@ -3,12 +3,15 @@ real ones."""
 
 from __future__ import annotations
 
+import io
 import json
 import shlex
+import tarfile
 from contextlib import closing
 from pathlib import Path
 
 import pytest
+from tests.kernel.project_fleet.compose_files import DockerError
 from tests.kernel.project_fleet.hosts import Host
 from tests.kernel.project_fleet.networks import Overlay, Routed
 from tests.lab.marks import CURRENT, CURRENT_ID
@@ -110,6 +113,13 @@ class FakeDocker(Docker):
         self.do("docker pull app; docker pull app-volume")
         self.post = host.engine.post
 
+    def put(self, path, archive):
+        try:
+            self.host.engine.put(path, archive)
+        except DockerError:
+            return False
+        return True
+
     def create_network(self, driver):
         network = Overlay("pact", SUBNET, IP_RANGE) if driver == "overlay" else Routed("pact", SUBNET)
         network.add_hosts([self.host])
@@ -146,6 +156,12 @@ class RealDocker(Docker):
     def post(self, path, body):
         options = "-sS --fail-with-body -H 'Content-Type: application/json' -d @-"
         self.do(f"curl {options} --unix-socket /run/docker.sock http://docker{path}", json.dumps(body))
+
+    def put(self, path, archive):
+        options = (
+            "-sf -X PUT -H Content-Type:application/x-tar --data-binary @- --unix-socket /run/docker.sock"
+        )
+        return self.host.run(("curl", *options.split(), f"http://docker{path}"), stdin=archive).ok
 
     def create_network(self, driver):
         if driver == "overlay" and self.get("/info")["Swarm"]["LocalNodeState"] == "inactive":
@@ -468,10 +484,22 @@ def test_handwork_takes_the_pin_and_the_aliases_and_compose_leaves_it_at_that(do
     assert [*docker.list_entries()] == ["web-1"]
 
 
-def test_files_copied_into_a_new_container_are_its_changes_and_are_exported(docker):
+def pack_member(name, data=b"", linkname=""):
+    member = tarfile.TarInfo(name)
+    member.size, member.linkname = len(data), linkname
+    member.type = tarfile.LNKTYPE if linkname else tarfile.REGTYPE
+    with tarfile.open(fileobj=(output := io.BytesIO()), mode="w") as archive:
+        archive.addfile(member, io.BytesIO(data))
+    return output.getvalue()
+
+
+def test_files_put_into_a_new_container_are_its_changes_and_a_link_to_itself_deletes_one(docker):
     docker.write(web='volumes: ["data:/mounted"]')
-    docker.do(f"{UP} --no-start web; mkdir -p files/app; echo row > files/app/notes")
-    docker.do(f"docker cp {FOLDER}/files/. pact-web-1:/; {UP} --detach web; docker compose stop web")
-    changes = docker.get(f"/containers/{docker.inspect('web-1')['Id']}/changes")
-    assert {"/app", "/app/notes", "/mounted"} <= {change["Path"] for change in changes if change["Kind"] == 1}
+    docker.do(f"{UP} --no-start web")
+    container = f"/containers/{docker.inspect('web-1')['Id']}"
+    assert docker.put(f"{container}/archive?path=/", pack_member("app/notes", b"row\n"))
+    assert not docker.put(f"{container}/archive?path=/", pack_member("bin/wc", linkname="bin/wc"))
+    docker.do(f"{UP} --detach web; docker compose stop web")
+    changes = {(change["Path"], change["Kind"]) for change in docker.get(f"{container}/changes")}
+    assert {("/app", 1), ("/app/notes", 1), ("/mounted", 1), ("/bin/wc", 2)} <= changes
     assert docker.do("docker export pact-web-1 | tar -xO app/notes") == "row\n"
