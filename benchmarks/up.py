@@ -8,7 +8,7 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -21,6 +21,8 @@ from benchmarks.workload import Workload, deployed, must, parser_of
 
 VOLUME = "/var/lib/docker/volumes/bench_data/_data"
 PLACES = ("--place=db=host3", "--place=api=host1,host2")
+DOCKERFILE = "FROM {base}\nRUN head -c 200000000 /dev/urandom > /ballast\nCOPY version /\n"
+RECEIVED = "/sys/class/net/eth0/statistics/rx_bytes"
 
 
 def main(words: Sequence[str]) -> int:
@@ -118,6 +120,27 @@ def _compare_first_starts(project: Project) -> list[Target]:
     return [Target("a first start, against the script", 1.5, "x", up / script)]
 
 
+def _count_received_bytes(project: Project) -> list[Target]:
+    """Count all that a host receives while one line changes in an image of 200 MB that another one builds."""
+    workload = project.workload
+    built = replace(project, folder=project.folder.with_name("built"))
+    built.folder.mkdir()
+    service = {"build": ".", "command": "sleep 1d", "stop_signal": "KILL"}
+    (built.folder / "compose.yaml").write_text(json.dumps({"services": {"api": service}}))
+    (built.folder / "Dockerfile").write_text(DOCKERFILE.format(base=workload.fleet.images.probe))
+
+    def release_version(number: int, *options: str) -> list[float]:
+        (built.folder / "version").write_text(str(number))
+        before = int(must(workload.hosts[1], "cat", RECEIVED))
+        built.run("up", *options)
+        return [(int(must(workload.hosts[1], "cat", RECEIVED)) - before) / 2**20]
+
+    release_version(-1, "--place=api=host1,host2,host3")
+    (received,) = built.take_medians(release_version)
+    built.run("down")
+    return [Target("what a host receives for one changed line of an image", 1, "MiB", received)]
+
+
 def _compare_moves(project: Project) -> list[Target]:
     workload = project.workload
     fill = f"head -c {project.megabytes}MB /dev/urandom | split -b 10MB - {VOLUME}/; sync"
@@ -132,6 +155,7 @@ PARTS = {
     "round-trips": _count_round_trips,
     "files": _compare_file_counts,
     "start": _compare_first_starts,
+    "layer": _count_received_bytes,
     "move": _compare_moves,
 }
 

@@ -36,7 +36,8 @@ START_COUNTER = """\
 iptables -t mangle -N count; iptables -t mangle -A PREROUTING -i eth0 -j count
 for p in tcp udp; do iptables -t mangle -A count -p $p -m multiport --ports 2377,7946 -j RETURN; done
 iptables -t mangle -A count"""
-"""It counts all that arrives, except the swarm's Raft and gossip: those grow with the time of a run."""
+"""It counts all that arrives, except the swarm's Raft and gossip: those grow with the time of a run.
+`scripts/bench up --only layer` counts them, too."""
 END_COUNTER = """\
 iptables -t mangle -vxnL count | awk 'END {print $2}'
 iptables -t mangle -D PREROUTING -i eth0 -j count; iptables -t mangle -F count; iptables -t mangle -X count"""
@@ -44,7 +45,9 @@ iptables -t mangle -D PREROUTING -i eth0 -j count; iptables -t mangle -F count; 
 
 @pytest.mark.parametrize(("builder", "others"), [(1, (2, 3)), (2, (1,))], ids=["overlay2", "containerd"])
 def test_change_of_one_line_sends_only_its_layer_to_the_other_hosts(hosts, builder, others):
-    """It comes first, because the check at the end of a run also probes the other tests' projects."""
+    # The check at the end of a run would also probe the projects of other tests.
+    for name in hosts.do("host1", "ls /srv/overweave 2> /dev/null || :").split():
+        Project(hosts, name).fab("down", "--yes").ok()
     big = Project(hosts, f"big{builder}")
     dockerfile = "FROM IMAGE\nRUN head -c 200m /dev/urandom > /ballast\nCOPY version /app/\n"
     big.write(
