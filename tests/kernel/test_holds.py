@@ -5,14 +5,17 @@ import select
 import socket
 import subprocess
 import threading
+from pathlib import Path
 
 import pytest
 from tests.kernel.project_fleet.sandbox import LOCAL_ROUTES, Sandbox
 
 from overweave.agent.linux.holds import has_overflowed, hold_calls, hold_published, read_holds
+from overweave.agent.linux.repeats import SETTING, quicken_repeats
 from overweave.agent.linux.translations import write_translations
 from overweave.agent.model.addresses import Target
 from overweave.agent.model.holds import LEASE_SECONDS, MAX_WAITING_CALLS, HeldPort
+from overweave.agent.project.addresses.waiting_calls import end_quick_repeats
 from overweave.agent.project.holds import quiet, stalls
 
 pytestmark = pytest.mark.kernel
@@ -157,3 +160,33 @@ def test_caller_is_stalled_once_it_waits_and_leaves_a_request_unread(sockets, mo
     # A proxy reads only the head of an upload until its server answers.
     sockets.enter_context(sockets.servers[22].accept()[0]).recv(2)
     assert not is_stalled()
+
+
+needs_linear_repeats = pytest.mark.skipif(not Path(SETTING).exists(), reason="it needs Linux 6.5")
+
+
+def end_own_quick_repeats():
+    end_quick_repeats(["own"], lambda client: contextlib.nullcontext())
+    return Path(SETTING).read_text().strip()
+
+
+@needs_linear_repeats
+def test_call_that_has_waited_long_gets_through_when_the_hold_ends(sockets):
+    """With Linux's own pace, its tries would come after 11 and 19 s."""
+    hold_calls("shop", [HeldPort("10.0.0.1", 80, 30)])
+    quicken_repeats()
+    assert not is_connected(waiting := call(sockets, "10.0.0.1"), 12)
+    hold_calls("shop", ())
+    assert (end_own_quick_repeats(), is_connected(waiting)) == ("4", True)
+
+
+@needs_linear_repeats
+def test_repeats_stay_quick_for_another_project_and_a_users_own_setting_stays(sockets):
+    hold_calls("blog", [HeldPort("10.0.0.1", 80, 30)])
+    quicken_repeats()
+    assert end_own_quick_repeats() == "59"
+    hold_calls("blog", ())
+    assert end_own_quick_repeats() == "4"
+    Path(SETTING).write_text("2")
+    quicken_repeats()
+    assert end_own_quick_repeats() == "2"

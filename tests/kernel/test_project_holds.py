@@ -10,9 +10,11 @@ from tests.kernel.project_fleet.checkout import NETWORK
 from tests.kernel.project_fleet.commands import open_session
 from tests.kernel.project_fleet.hold_history import cut_all_connections, list_held_ports, list_keepers
 from tests.kernel.project_fleet.networks import KINDS
+from tests.kernel.test_holds import needs_linear_repeats
 from tests.kernel.test_project_addresses import Site
 
 from overweave.agent.linux.netlink import NETFILTER, NFTABLES_GROUP, open_netlink_socket
+from overweave.agent.linux.repeats import has_quick_repeats
 from overweave.agent.linux.sockets import enlarge_receive_buffer, read_pending_packets
 from overweave.agent.model.holds import LEASE_SECONDS
 from overweave.core.errors import ConnectionProblem, OverweaveError
@@ -83,6 +85,22 @@ def test_callers_wait_in_an_update_a_rollback_a_restart_and_a_move(project_hosts
         assert (command, site.take_moments()) == (command, HELD)
     tool.run_steps(site.hosts, tool.list_restart_steps(site.hosts, "api"))
     assert site.take_moments() == HELD
+
+
+@needs_linear_repeats
+def test_callers_repeat_quickly_only_while_they_wait(project_hosts, tmp_path):
+    site, seen = HeldSite(project_hosts, tmp_path), []
+    (proxy,) = (c for c in site.a.engine.containers if c.service == "proxy")
+
+    def note_pace(container):
+        with proxy.sandbox.entered():
+            seen.append(has_quick_repeats())
+
+    site.write_release()
+    site.b.engine.on_start = lambda container: container.service == "api" and note_pace(container)
+    site.run("up --watch-for=0")
+    note_pace(proxy)
+    assert seen == [True, False]
 
 
 def test_callers_wait_for_a_service_that_restarts_in_place_to_keep_its_files(project_hosts, tmp_path):

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from overweave.agent.linux.conntrack import ConntrackEntry, delete_stale_connections
 from overweave.agent.linux.holds import has_overflowed, hold_calls, hold_published, read_holds
 from overweave.agent.linux.namespaces import enter_namespace
+from overweave.agent.linux.repeats import quicken_repeats
 from overweave.agent.linux.translations import (
     read_detours,
     read_targets,
@@ -61,6 +62,7 @@ from overweave.agent.runtime.serving import Withdrawals
 
 from .books import read_books, remove_book
 from .holders import remove_holders
+from .waiting_calls import end_quick_repeats
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
@@ -219,12 +221,14 @@ def write_addresses(
     known, containers = list_fleet_networks(project), _Containers(project)
     described = {name: containers.describe_network(known[name], {}) for name in networks if name in known}
     endpoints = {e["container"]: e for network in described.values() for e in network["endpoints"]}
-    for key, table in compose_tables(project.name, translations, described).items():
+    tables = compose_tables(project.name, translations, described)
+    for key, table in tables.items():
         held = [HeldPort(*row) for row in holds["clients"].get(key, ())]
         if held:
             # A new translation must not lead a waiting call to an address that is not held yet.
             with contextlib.suppress(OSError), containers.enter(key):
                 hold_calls(project.name, [*read_holds().get(project.name, ()), *held])
+                quicken_repeats()
         _write_table(containers, endpoints[key], project.name, table, seconds, list_member_addresses(book))
         with contextlib.suppress(OSError), containers.enter(key):
             if not held:
@@ -237,6 +241,7 @@ def write_addresses(
     except OSError as e:
         if holds["published"]:
             send_frame(NOTE, f"warning: the callers of its published ports can't wait: {e.strerror}")
+    end_quick_repeats(tables, containers.enter)
 
 
 def _save_book(project: HostProject, book: Book) -> None:
@@ -302,15 +307,17 @@ def _cut_connections(addresses: Collection[str]) -> None:
         delete_stale_connections(addresses, is_translated)
 
 
-def _change_all_clients(project: HostProject, change: Callable[[str], None]) -> None:
-    """Make a change in the namespace of each container that has one. It gets the container's name."""
-    containers = _Containers(project)
+def _free_all_clients(project: HostProject, lift: Callable[[str], None]) -> None:
+    """Call ``lift`` in the namespace of each container that has one, with the container's name."""
+    containers, clients = _Containers(project), []
     for entry in (entry for entry in containers.entries if entry["State"] in ("running", "paused")):
         details = containers.inspect(entry["Id"])
         if not details or details["HostConfig"]["NetworkMode"] == "host":
             continue
+        clients.append(entry["Id"])
         with contextlib.suppress(OSError), containers.enter(entry["Id"]):
-            change(get_name(entry))
+            lift(get_name(entry))
+    end_quick_repeats(clients, containers.enter)
 
 
 def lift_holds(project: HostProject) -> None:
@@ -320,10 +327,10 @@ def lift_holds(project: HostProject) -> None:
         _report_overflow(project, f"of {name}")
         hold_calls(project.name, ())
 
-    _change_all_clients(project, lift_calls)
     with contextlib.suppress(OSError):
         _report_overflow(project, "at its published ports")
         hold_published(project.name, ())
+    _free_all_clients(project, lift_calls)
 
 
 def forget_addresses(project: HostProject) -> None:
@@ -333,7 +340,7 @@ def forget_addresses(project: HostProject) -> None:
         write_translations(project.name, {}, 0)
         hold_calls(project.name, ())
 
-    _change_all_clients(project, forget_tables)
+    _free_all_clients(project, forget_tables)
     with contextlib.suppress(OSError):
         hold_published(project.name, ())
     remove_holders(project, {})
