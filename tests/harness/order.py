@@ -16,6 +16,8 @@ from xdist.scheduler import LoadFileScheduling
 MAX_WORKERS = 6
 UNSHARDED = pytest.StashKey[list]()
 """The selected tests of all shards."""
+HISTORIES = "tests/kernel/test_project_histories.py"
+"""They need no lab, and take longer than any, so they begin first."""
 MIXED_STATE_FILES = (
     "packages preflight_hosts refusals preflight_pairs apply_networks commands access swarm batches "
     "interrupt audit hostile lock take_back ssh drop_in names firewalld_reload"
@@ -86,7 +88,8 @@ def pytest_collection_modifyitems(config, items):
         chain, file = find_chain_position(item.nodeid)
         late = chain == CHAINS.index(("", MIXED_STATE_FILES)) and "deployed" in item.fixturenames
         position = ci_list.find_position(item.nodeid)
-        return item.get_closest_marker("lab") is None, position is None, position or (chain, late, file)
+        is_short, has_lab = not item.nodeid.startswith(HISTORIES), item.get_closest_marker("lab")
+        return is_short, not has_lab, position is None, position or (chain, late, file)
 
     groups = {}
     for item in sorted(items, key=rank):

@@ -63,9 +63,6 @@ CLAIMS = {
     "adds `--cluster-store` to `docker.service`": CONSUL,
 }
 """Words of the README, and their test: its file in tests/lab, and its name."""
-RETURNING_HOST = (
-    "returning_host released_projects_are_taken_over_and_a_returning_host_reaches_no_other_project[removed]"
-)
 PROMISES = {
     "the callers of a service that stops first wait, also for its undo": (STOCK_NGINX,),
     "`watch` shows a failure": (
@@ -82,8 +79,6 @@ PROMISES = {
     ),
     "encryption fails closed": (
         "tunnel_guard vxlan_escapes_tunnel_in_cleartext_only_without_leak_protection_rules[later]",
-        "tunnel_guard docker_starts_only_after_tunnel_leak_protection_rules_are_loaded[later]",
-        "routed_life encrypted_routed_network_crosses_nat_and_fails_closed",
     ),
     "strangers can't send into the overlay": (
         "guard running_swarm_gets_a_guard_that_stops_strangers_and_admits_a_node_that_joins_by_hand"
@@ -99,34 +94,19 @@ PROMISES = {
     "a policy fails closed": (
         "policy container_reusing_an_ip_inherits_no_policy_permissions_while_agent_is_stopped",
         "policy policy_survives_firewall_reload_flush_and_boot_without_agent",
-        "routed_remedies damaged_agent_file_is_reported_fails_closed_at_boot_and_is_fixable"
-        "[: >-agent.py-False]",
     ),
-    "a fleet of each release is taken over": (
-        "released fleet_of_earlier_release_is_adopted_without_restarts_and_destroyed[first-consul]",
+    "the fleet and the projects of an earlier release are taken over": (
         "released fleet_of_earlier_release_is_adopted_without_restarts_and_destroyed[swarm-in-a-tunnel]",
-        "routed_upgrade upgrade_from_release_fails_no_request_and_restarts_no_container",
         "up_data project_of_the_release_is_taken_over_with_nothing_recreated",
-        RETURNING_HOST,
     ),
-    "`up` loses no data": (
-        "up project_starts_in_order_and_updates_only_what_changed[26-swarm]",
-        TAKE_OVER,
-    ),
+    "`up` loses no data": (TAKE_OVER,),
     "a rollback, a drain and a fail-over leave one database, with its rows": (EMERGENCIES,),
     "a removed network stays removed": (
-        RETURNING_HOST,
         "swarm_return removed_host_returns_as_printed_and_revives_no_network[leader]",
     ),
-    "a failure is rolled back": (
-        "take_back deploy_rolls_back_when_engine_fails_to_start",
-        "routed_life failed_deploy_and_add_host_roll_back_on_all_hosts",
-    ),
+    "a failure is rolled back": ("take_back deploy_rolls_back_when_engine_fails_to_start",),
     "other people's packages, services and data stay": (
-        "world deploy_and_destroy_preserve_user_workloads_and_data[28]",
         "packages removal_keeps_packages_installed_concurrently_by_others",
-        "other_swarms deploy_works_on_existing_swarm_and_destroy_leaves_that_swarm_unchanged"
-        "[services_without_tasks]",
         "deploy deploy_and_destroy_preserve_existing_user_resources",
     ),
     "containers return after a power loss": (

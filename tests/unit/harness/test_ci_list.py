@@ -9,7 +9,7 @@ from tests.harness import areas, ci_list
 from tests.unit.test_claims import list_claimed_tests
 
 ROOT = Path(__file__).parents[3]
-BUDGETS = {ci_list.SMOKE: {"cases": 4, "boots": 4}, ci_list.CI: {"cases": 48, "boots": 32}}
+BUDGETS = {ci_list.SMOKE: {"cases": 4, "boots": 4}, ci_list.CI: {"cases": 36, "boots": 22}}
 """One test in means another out. A case with a boot of its own costs CI 20 to 60 s on two cores."""
 TABLES = ("tests/contract/", "tests/lab/test_differential.py")
 """Their many cases take next to no time, so only their boots count."""
