@@ -8,6 +8,7 @@ import threading
 from pathlib import Path
 
 import pytest
+from tests.harness.tiers import skip_for_lack_of
 from tests.kernel.project_fleet.sandbox import LOCAL_ROUTES, Sandbox
 
 from overweave.agent.linux.holds import has_overflowed, hold_calls, hold_published, read_holds
@@ -162,7 +163,9 @@ def test_caller_is_stalled_once_it_waits_and_leaves_a_request_unread(sockets, mo
     assert not is_stalled()
 
 
-needs_linear_repeats = pytest.mark.skipif(not Path(SETTING).exists(), reason="it needs Linux 6.5")
+def require_linear_repeats():
+    if not Path(SETTING).exists():
+        skip_for_lack_of("Linux 6.5 or later")
 
 
 def end_own_quick_repeats():
@@ -170,9 +173,9 @@ def end_own_quick_repeats():
     return Path(SETTING).read_text().strip()
 
 
-@needs_linear_repeats
 def test_call_that_has_waited_long_gets_through_when_the_hold_ends(sockets):
     """With Linux's own pace, its tries would come after 11 and 19 s."""
+    require_linear_repeats()
     hold_calls("shop", [HeldPort("10.0.0.1", 80, 30)])
     quicken_repeats()
     assert not is_connected(waiting := call(sockets, "10.0.0.1"), 12)
@@ -180,8 +183,8 @@ def test_call_that_has_waited_long_gets_through_when_the_hold_ends(sockets):
     assert (end_own_quick_repeats(), is_connected(waiting)) == ("4", True)
 
 
-@needs_linear_repeats
 def test_repeats_stay_quick_for_another_project_and_a_users_own_setting_stays(sockets):
+    require_linear_repeats()
     hold_calls("blog", [HeldPort("10.0.0.1", 80, 30)])
     quicken_repeats()
     assert end_own_quick_repeats() == "59"

@@ -10,7 +10,7 @@ from tests.kernel.project_fleet.checkout import NETWORK
 from tests.kernel.project_fleet.commands import open_session
 from tests.kernel.project_fleet.hold_history import cut_all_connections, list_held_ports, list_keepers
 from tests.kernel.project_fleet.networks import KINDS
-from tests.kernel.test_holds import needs_linear_repeats
+from tests.kernel.test_holds import require_linear_repeats
 from tests.kernel.test_project_addresses import Site
 
 from overweave.agent.linux.netlink import NETFILTER, NFTABLES_GROUP, open_netlink_socket
@@ -87,8 +87,8 @@ def test_callers_wait_in_an_update_a_rollback_a_restart_and_a_move(project_hosts
     assert site.take_moments() == HELD
 
 
-@needs_linear_repeats
 def test_callers_repeat_quickly_only_while_they_wait(project_hosts, tmp_path):
+    require_linear_repeats()
     site, seen = HeldSite(project_hosts, tmp_path), []
     (proxy,) = (c for c in site.a.engine.containers if c.service == "proxy")
 
